@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
@@ -85,6 +86,16 @@ class LateArrivals:
         if seen_ns - self._since_ns <= TIMER_INTERVALS * logged_ns:
             interval_ns = max(interval_ns, logged_ns)
         return int(interval_ns)
+
+    def tell_nothing(self, rows: Rows, times: Times, now_ns: int) -> NDArray[np.bool_]:
+        """Return a mask of the readings about to be written for which `before_one` would return None."""
+        self._since_ns = min(self._since_ns, now_ns)
+        is_in_time = times >= max(now_ns - TICK_NS, TIME_MIN)
+        if np.count_nonzero(is_in_time) == len(times) or now_ns > _CLOCK_NS_MAX:
+            return is_in_time
+        self._fit_table()
+        due = self._due[rows]
+        return is_in_time | ((due > now_ns) & (due <= now_ns + TICK_NS))
 
     def before_one(self, row: int, time: int, now_ns: int) -> int | None:
         """Return the series' present time for `after_one`, or None if this reading tells nothing new."""

@@ -66,6 +66,9 @@ _TOO_NEW: Final = (
     "the other nodes run"
 )
 
+_DEFERRING_KINDS: Final = ("write_batch", "write_one")
+"""The operations that may leave readings pending, and that flush them if they have to."""
+
 DUE_MAX: Final = 1_000
 """The most keys in one ExpireKeys. It bounds the time for which applying it blocks the event loop."""
 
@@ -172,6 +175,7 @@ class StateMachine(StateReads):
                 has_only_writes = False
                 if result.verdict is not Verdict.APPLIED:
                     skipped.append(ordinal)
+        self._writes.flush(self._now)
         outcome = EntryOutcome(index, tuple(skipped), tuple(self._key_changes))
         self._key_changes.clear()
         tables.outcomes.add(outcome)
@@ -373,6 +377,8 @@ class StateMachine(StateReads):
     def _apply_operation(self, operation: command_pb2.Operation, plain: OperationResult) -> OperationResult:
         try:
             kind = operation.WhichOneof("kind")
+            if kind not in _DEFERRING_KINDS:
+                self._writes.flush(self._now)
             write = self._writers.get(kind)
             if write is not None:
                 return write(operation, plain, self._now)

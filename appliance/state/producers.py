@@ -32,7 +32,7 @@ from appliance import limits
 from appliance.errors import InvalidArgument, SequenceReused, SequenceTooOld
 from appliance.names.globs import check_name
 from appliance.util.capture import Captures
-from raftberry.internal.v1.command_pb2 import CreateToken
+from raftberry.internal.v1.command_pb2 import CreateToken, Operation
 
 DETAILS_MIN: Final = 8
 """The details with which a producer starts. They double as it writes, so that rare writers take little memory."""
@@ -180,15 +180,40 @@ class Producer:
             self.subjects = self.subjects or array("Q", bytes(8 * size))
             self.subjects[slot] = subject
 
+    def record_next(self, fingerprint: int, index: int, result: int, subject: int) -> bool:
+        """Fast path of `reserve` and `record` for the sequence after the highest.
+
+        Return False, with nothing changed, if a buffer may have to grow.
+        """
+        sequence = self.highest + 1
+        size = len(self.indexes)
+        slot = sequence % size
+        bits = self.bits << 1 & WINDOW_MASK | 1
+        if size < DETAILS_MAX and self.indexes[slot]:
+            return False
+        if size < LEGACY_DETAILS_MAX and (bits >> size or bits.bit_count() > size // 2):
+            return False
+        if (result and not self.results) or (subject and not self.subjects):
+            return False
+        self.highest, self.bits = sequence, bits
+        self.indexes[slot] = index
+        self.fingerprints[slot] = fingerprint
+        if self.results:
+            self.results[slot] = result
+        if subject:
+            self.subjects[slot] = subject
+        return True
+
     def _grow_to_keep(self, bits: int) -> None:
         """Grow the detail buffers until they cover each sequence in the bitmap `bits`, up to LEGACY_DETAILS_MAX.
 
         Without its details, a retry of a sequence with another token would not be recognized.
         """
-        while (
-            self.details_size < LEGACY_DETAILS_MAX and bits % (1 << LEGACY_DETAILS_MAX) >> self.details_size
-        ):
-            self.resize(2 * self.details_size)
+        size, needed = self.details_size, (bits % (1 << LEGACY_DETAILS_MAX)).bit_length()
+        while size < needed:
+            size *= 2
+        if size > self.details_size:
+            self.resize(size)
 
     def reserve(self, sequence: int) -> None:
         """Grow the detail buffers, so that a sequence gets a slot and displaces no details within the window."""
@@ -213,14 +238,19 @@ class Producer:
         self.fingerprints = array("I", bytes(4 * size))
         self.results = array("Q", bytes(8 * size)) if results else array("Q")
         self.subjects = array("Q", bytes(8 * size)) if subjects else array("Q")
-        for sequence in range(max(self.highest - min(old, size) + 1, 1), self.highest + 1):
-            slot = sequence % size
-            self.indexes[slot] = indexes[sequence % old]
-            self.fingerprints[slot] = fingerprints[sequence % old]
+        sequence = max(self.highest - min(old, size) + 1, 1)
+        while sequence <= self.highest:
+            # Copy up to where either buffer wraps around. A large fleet resizes a producer with each write.
+            old_slot, slot = sequence % old, sequence % size
+            count = min(self.highest + 1 - sequence, old - old_slot, size - slot)
+            source, target = slice(old_slot, old_slot + count), slice(slot, slot + count)
+            self.indexes[target] = indexes[source]
+            self.fingerprints[target] = fingerprints[source]
             if results:
-                self.results[slot] = results[sequence % old]
+                self.results[target] = results[source]
             if subjects:
-                self.subjects[slot] = subjects[sequence % old]
+                self.subjects[target] = subjects[source]
+            sequence += count
 
 
 class ProducerTable:
@@ -310,6 +340,12 @@ class ProducerTable:
                 continue
         return None
 
+    def may_have_seen(self, operation: Operation) -> bool:
+        """Return whether an operation's sequence is not above all that its producer has used, with any token."""
+        producer_id = operation.producer_id
+        keys = (producer_key(producer_id, token) for token in ("", *self._tokens_of.get(producer_id, ())))
+        return any(key in self.records and self.records[key].highest >= operation.sequence for key in keys)
+
     def applied_index_of(
         self, producer_id: str, sequence: int, *, token: str, fingerprint: int, result: int
     ) -> int:
@@ -361,6 +397,33 @@ class ProducerTable:
         self.dirty.add(key)
         if self.limits_details and self._details_count > limits.PRODUCER_DETAILS_MAX:
             self._shrink_oldest()
+
+    def record_next(self, operation: Operation, fingerprint: int, index: int, subject: bytes) -> bool:
+        """Fast path of `find_first_time` and `record`, for a write whose sequence follows its producer's highest.
+
+        Return False, with nothing changed, for any other, and if the producer has also written with another token.
+        """
+        producer_id, token = operation.producer_id, operation.token
+        key = producer_id + _SEPARATOR + token if token else producer_id
+        records = self.records
+        producer = records.get(key)
+        if producer is None or operation.sequence != producer.highest + 1 or not self.requires_comparison:
+            return False
+        if len(self._tokens_of.get(producer_id, ())) + (producer_id in records) != 1:
+            return False
+        self.captures.before_change(producer)
+        if not producer.record_next(
+            fingerprint, index, operation.times_checksum, _digest(subject) if token else 0
+        ):
+            return False
+        records[key] = records.pop(key)
+        if self._grown.pop(key, None):
+            self._grown[key] = producer
+        producer.used = self.uses = self.uses + 1
+        self.dirty.add(key)
+        if self._details_count > limits.PRODUCER_DETAILS_MAX:
+            self._shrink_oldest()
+        return True
 
     def _shrink_oldest(self) -> None:
         """Shrink the detail buffers of the least recently used producers until the total is within its limit.

@@ -24,12 +24,12 @@ from appliance.state.legacy_operations import batch_by_ref, batch_of
 from appliance.state.log_times import Now
 from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
+from appliance.state.small_writes import SmallWrite, SmallWrites
 from appliance.state.tables import Tables
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch, ref_id
-from appliance.tsdb.encoding.batch_codec import DecodedBatch, decode_batch, decode_few
+from appliance.tsdb.encoding.batch_codec import DecodedBatch, decode_batch
 from appliance.tsdb.encoding.columns import find
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.head import Bits, Rows
 from appliance.tsdb.series.batch_writes import (
     RowReadings,
@@ -52,40 +52,76 @@ Writer = Callable[[command_pb2.Operation, OperationResult, Now], OperationResult
 """Applies one kind of write. Its second argument is the result to return if the write took effect."""
 
 _VALUE: Final = struct.Struct("<Q")
-_BITS: Final = struct.Struct("<q")
+_INT64: Final = struct.Struct("<q")
 _IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
 
 
 class ReadingWrites:
-    """Applies writes. reading_count: the number of readings written since it was set to 0."""
+    """Applies writes. reading_count: the number of readings written since it was set to 0.
+
+    `write_batch` and `write_one` may leave readings pending. Call `flush` before any other operation, and at the end.
+    """
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables
         self.reading_count = 0
+        self._small = SmallWrites(tables, self._append)
+
+    def flush(self, now: Now) -> None:
+        """Store the pending small writes."""
+        self.reading_count += self._small.flush(now)
 
     def write_batch(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
         """Write the readings of a batch."""
         write = operation.write_batch
-        stats = self.tables.series.stats
         is_import = self._is_import(operation)
-        if not is_import and (few := self._decode_if_small(write)):
-            first = few[0][0]
-            apply = partial(self._store_few, few, now)
-        else:
-            decoded = decode_batch(write)
-            first = decoded.parts.item(0)
-            apply = partial(self.store, decoded, now, is_from_mqtt=write.is_from_mqtt, is_import=is_import)
+        if not is_import and (small := self._small.decode(write)):
+            return self._write_small(operation, plain, now, small, write.fingerprint)
+        self.flush(now)
+        decoded = decode_batch(write)
+        return self.once(
+            operation,
+            plain,
+            lambda: write.fingerprint,
+            partial(self._earlier_fingerprint, write),
+            partial(key_of_id, self.tables.series.stats, decoded.parts.item(0), write.names),
+            partial(self.store, decoded, now, is_from_mqtt=write.is_from_mqtt, is_import=is_import),
+        )
 
-        def earlier_fingerprint() -> int:
-            batch = decode_batch(write).batch
-            # Only some nodes still have the key of a deleted series, so all refuse it.
-            rows_by_ref(stats, batch.series[batch.series >= 0])
-            return fingerprint_parts(batch, keys_of(stats, batch.series, batch.names))
+    def _earlier_fingerprint(self, write: command_pb2.WriteBatch) -> int:
+        stats = self.tables.series.stats
+        batch = decode_batch(write).batch
+        # Only some nodes still have the key of a deleted series, so all refuse it.
+        rows_by_ref(stats, batch.series[batch.series >= 0])
+        return fingerprint_parts(batch, keys_of(stats, batch.series, batch.names))
 
-        first_key = partial(key_of_id, stats, first, write.names)
-        return self.once(operation, plain, lambda: write.fingerprint, earlier_fingerprint, first_key, apply)
+    def _write_small(
+        self,
+        operation: command_pb2.Operation,
+        plain: OperationResult,
+        now: Now,
+        small: SmallWrite,
+        fingerprint: int,
+    ) -> OperationResult:
+        """Add a small write to the pending ones, unless it is a duplicate."""
+        producers, first_key = self.tables.producers, small[3]
+        if not operation.sequence or producers.record_next(operation, fingerprint, plain.index, first_key):
+            self._small.add(small)
+            return plain
+        # The verdict on a sequence that was used before may depend on the last readings of the series.
+        if producers.may_have_seen(operation):
+            self.flush(now)
+        is_batch = operation.HasField("write_batch")
+        return self.once(
+            operation,
+            plain,
+            lambda: fingerprint,
+            partial(self._earlier_fingerprint, operation.write_batch) if is_batch else None,
+            lambda: first_key,
+            partial(self._small.add, small),
+        )
 
     def change_broker(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
@@ -103,8 +139,9 @@ class ReadingWrites:
             self.tables.alarms.note_wills(broker.deleted_will_topics(change))
         try:
             self._check_latest(change)
-            if has_readings and (few := self._decode_if_small(change.readings)):
-                self._store_few(few, now)
+            if has_readings and (small := self._small.decode(change.readings)):
+                self._small.add(small)
+                self.flush(now)
             elif has_readings:
                 is_from_mqtt = change.readings.is_from_mqtt or not change.HasField("spool")
                 self.store(decode_batch(change.readings), now, is_from_mqtt=is_from_mqtt)
@@ -125,8 +162,10 @@ class ReadingWrites:
         return OperationResult(Verdict.APPLIED, plain.index, plain.term, skipped_count=skipped_count)
 
     def _is_import(self, operation: command_pb2.Operation) -> bool:
-        is_known = self.tables.feature_level >= features.V0_4
-        return is_known and _IMPORT_PRODUCER.fullmatch(operation.producer_id) is not None
+        return (
+            _IMPORT_PRODUCER.fullmatch(operation.producer_id) is not None
+            and self.tables.feature_level >= features.V0_4
+        )
 
     def _is_ordered(self, change: command_pb2.ChangeBroker) -> bool:
         return bool(change.spool.seen_index) and self.tables.feature_level >= features.V0_4
@@ -141,20 +180,6 @@ class ReadingWrites:
             batch = decode_batch(change.readings).batch
             if latest_checksum(self.tables.series, batch) != change.spool.latest_checksum:
                 raise ConditionFailed("a series of the spool has a new reading: nothing was stored")
-
-    def _decode_if_small(self, write: command_pb2.WriteBatch) -> list[tuple[int, int, int]] | None:
-        """Return (series id, time, bits) of each reading if the batch is faster to store one by one, else None."""
-        few = decode_few(write)
-        # The count of a meter is evaluated once, after all of its readings.
-        if few and self.tables.alarms.has_meters and len(few) > 1:
-            return None
-        return few
-
-    def _store_few(self, readings: list[tuple[int, int, int]], now: Now) -> None:
-        stats = self.tables.series.stats
-        rows = [row_by_ref(stats, series_id) for series_id, _, _ in readings]
-        for row, (_, time, bits) in zip(rows, readings, strict=True):
-            self._store_one(row, time, bits, now)
 
     def store(
         self, decoded: DecodedBatch, now: Now, *, is_from_mqtt: bool = False, is_import: bool = False
@@ -178,8 +203,9 @@ class ReadingWrites:
         readings = RowReadings(rows, batch.times, self._bits(batch, rows), kept_chunks(decoded), batch.texts)
         with last_texts.counting(rows) if last_texts.is_affected_by(batch.texts) else nullcontext():
             self._append(readings, now, is_import=is_import)
+        self.reading_count += len(rows)
 
-    def _append(self, readings: RowReadings, now: Now, *, is_import: bool) -> None:
+    def _append(self, readings: RowReadings, now: Now, *, is_import: bool = False) -> None:
         tables = self.tables
         evaluated = readings
         if is_import:
@@ -200,7 +226,6 @@ class ReadingWrites:
             append(tables.series, readings)
         if late:
             tables.late_arrivals.after(late, now.unix_ns)
-        self.reading_count += len(readings.rows)
 
     def _bits(self, batch: Batch, rows: Rows) -> Bits:
         """Store the texts of a batch. Return its value column, with text ids in place of the positions of texts."""
@@ -221,32 +246,18 @@ class ReadingWrites:
         stats = self.tables.series.stats
         kind = FLOAT_KIND + (reading.series & 1)
         row = row_by_ref(stats, ref_id(reading.series >> 1, kind))
-        value = _VALUE.pack(reading.value)
-        (bits,) = _BITS.unpack(value)
+        key, value = stats.keys[row], _VALUE.pack(reading.value)
+        small = _INT64.pack(row), _INT64.pack(reading.time_unix_nano), value, key
         if not operation.sequence:
-            self._store_one(row, reading.time_unix_nano, bits, now)
+            self._small.add(small)
             return plain
-        key = stats.keys[row]
-        apply = partial(self._store_one, row, reading.time_unix_nano, bits, now)
-        if self._is_import(operation):
-            readings = RowReadings(np.array([row]), np.array([reading.time_unix_nano]), np.array([bits]))
-            apply = partial(self._append, readings, now, is_import=True)
-        return self.once(
-            operation, plain, partial(fingerprint_one, key, kind, value), None, lambda: key, apply
-        )
-
-    def _store_one(self, row: int, time: int, bits: int, now: Now) -> None:
-        tables = self.tables
-        before = tables.series.present.stored_of(row) if tables.alarms.rules else None
-        present_if_late = tables.late_arrivals.before_one(row, time, now.unix_ns)
-        tables.series.write_one(row, time, bits)
-        if tables.oldest_writes.is_tracking:
-            tables.oldest_writes.note_one(row, time, now.unix_ns)
-        if present_if_late is not None:
-            tables.late_arrivals.after_one(row, present_if_late, now.unix_ns)
-        self.reading_count += 1
-        if tables.alarms.rules:
-            tables.alarms.written([names_of(tables.series.stats.keys[row])], now, time, before)
+        fingerprint = fingerprint_one(key, kind, value)
+        if not self._is_import(operation):
+            return self._write_small(operation, plain, now, small, fingerprint)
+        self.flush(now)
+        batch = batch_by_ref(operation)
+        apply = partial(self.store, DecodedBatch(batch, [], batch.series), now, is_import=True)
+        return self.once(operation, plain, lambda: fingerprint, None, lambda: key, apply)
 
     def once(
         self,

@@ -25,10 +25,10 @@ from appliance.replication.retention import watched_roll_ups
 from appliance.replication.space import log_limits, log_sizes
 from appliance.replication.upkeep.housekeeping import Housekeeping
 from appliance.replication.writes import forwarding, next_entry, proposals
+from appliance.state import small_writes
 from appliance.state.alarms import instances, meter_window
 from appliance.state.retention import clock as retention_clock
 from appliance.storage import ring_journal
-from appliance.tsdb.encoding import batch_codec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_STEP, FrozenStats
 from appliance.util.capture import CAPTURED_PER_STEP, Capture
@@ -52,7 +52,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (stats, "GROUP_BITS", (0, 2, GROUP_BITS)),
     (cast(FunctionType, FrozenStats.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_STEP,))),
     (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (CAPTURED_PER_STEP,))),
-    (batch_codec, "FEW_READINGS_MAX", (1, batch_codec.FEW_READINGS_MAX)),
+    (small_writes, "MERGED_READINGS_MIN", (2, small_writes.MERGED_READINGS_MIN)),
     # A probe and an echo must fit into a simulated lane together.
     (link_trial, "PROBE_BYTES_MAX", (28_000,)),
 )

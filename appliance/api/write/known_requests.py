@@ -38,7 +38,7 @@ READINGS_PER_ELEMENT_MAX: Final = 4
 _OVERHEAD_BYTES: Final = limits.KIB
 """The size of the Python objects of one request."""
 
-_Signature = tuple[int, bytes]
+Signature = tuple[int, bytes]
 """The cache key of a request: its size, and its bytes up to the end of the first series' names."""
 
 
@@ -81,15 +81,15 @@ class _Seen(Struct):
 class KnownRequests:
     def __init__(self, node: AnyNode) -> None:
         self._node = node
-        self._seen: BoundedCache[_Signature, _Seen] = BoundedCache(KNOWN_BYTES_MAX)
+        self._seen: BoundedCache[Signature, _Seen] = BoundedCache(KNOWN_BYTES_MAX)
         self._ref_generation: object = None
 
-    def recognise(self, raw: bytes, caller: Caller) -> Recognised | None:
+    def recognise(self, raw: bytes, signature: Signature, caller: Caller) -> Recognised | None:
         """Return the batch of a request that differs from a cached one only in times and values, or else None.
 
         Raises InvalidArgument for a wrong producer.
         """
-        seen = self._get(_signature(raw))
+        seen = self._get(signature)
         if seen is None or (form := seen.form) is None or (caller.is_limited and caller is not form.caller):
             return None
         # With the new times and values copied into the cached bytes, one comparison checks all the rest.
@@ -114,7 +114,7 @@ class KnownRequests:
         if not self._node.state.takes_batches:
             # The operations of older feature levels take too long to make in one event-loop iteration.
             return
-        signature = _signature(raw)
+        signature = signature_of(raw)
         seen = self._get(signature)
         if seen is None:
             self._seen.put(signature, seen := _Seen(), _OVERHEAD_BYTES)
@@ -124,7 +124,7 @@ class KnownRequests:
             seen.form = form
             self._seen.put(signature, seen, _OVERHEAD_BYTES + len(raw) + 4 * batch.series.nbytes)
 
-    def _get(self, signature: _Signature) -> _Seen | None:
+    def _get(self, signature: Signature) -> _Seen | None:
         """Return the cache entry of a signature.
 
         The cache is cleared first if the series refs in it may be outdated.
@@ -136,7 +136,7 @@ class KnownRequests:
         return self._seen.get(signature)
 
 
-def _signature(raw: bytes) -> _Signature:
+def signature_of(raw: bytes) -> Signature:
     try:
         # Skip the element's tag and length, then both names. Each length is a varint of one or two bytes.
         at = 2 if raw[1] < 128 else 3

@@ -8,9 +8,11 @@ not check keys: the caller takes only those of series that exist. Pure functions
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from typing import Final
 
 from google.protobuf.message import DecodeError
+from msgspec import Struct
 
 from appliance import limits
 from appliance.api.readings_bytes import TIME_TAG, VALUE_TAGS
@@ -33,8 +35,27 @@ _KEY_BYTES_MIN: Final = 6
 Single = tuple[SeriesKey, int, int | None, int, int]
 """Key, kind, time if there is one, and bits of a reading, and the offset at which its element ends."""
 
-Numbers = tuple[SeriesKey, int, memoryview, memoryview]
-"""Key, kind, times and values of an element."""
+Numbers = tuple[SeriesKey, int, memoryview, memoryview, tuple[int, int, int]]
+"""Key, kind, times and values of an element, and the offsets of its times, its values and its end."""
+
+
+class FewElements(Struct, frozen=True):
+    """A request as `read_few` found it, with the ids of its series. Each sequence has one item for each element."""
+
+    keys: Sequence[SeriesKey]
+    kinds: Sequence[int]
+    ids: Sequence[int]
+    counts: Sequence[int]
+    times: Sequence[memoryview]
+    values: Sequence[memoryview]
+    places: Sequence[tuple[int, int, int]]
+    producer_id: str
+    sequence: int
+
+    @property
+    def is_small(self) -> bool:
+        """Whether it makes a batch that is too short to be compressed. One reading has an operation of its own."""
+        return 1 < sum(self.counts) < limits.ENCODE_READINGS_MIN
 
 
 def read_single(raw: bytes) -> Single | None:
@@ -91,7 +112,8 @@ def read_few(raw: bytes) -> tuple[list[Numbers], int] | None:
             if value_size != size or not size or size & 7:
                 return None
             size_bytes += size
-            elements.append((raw[key_at:key_end], kind, view[time_at : time_at + size], view[value_at:end]))
+            times, values = view[time_at : time_at + size], view[value_at:end]
+            elements.append((raw[key_at:key_end], kind, times, values, (time_at, value_at, end)))
     except DecodeError:
         return None
     return (elements, end) if 0 < size_bytes <= 8 * limits.READINGS_PER_REQUEST_MAX else None

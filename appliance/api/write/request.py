@@ -15,11 +15,12 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.write.arrivals import note_time_in_1970
 from appliance.api.write.elements import Column, Elements, read_elements
-from appliance.api.write.known_requests import KnownRequests
+from appliance.api.write.known_requests import KnownRequests, signature_of
 from appliance.api.write.layout import read_together
 from appliance.api.write.message_parts import PART_BYTES
-from appliance.api.write.numbers import read_few, read_rest, read_single
+from appliance.api.write.numbers import FewElements, read_few, read_rest, read_single
 from appliance.api.write.series import WrittenSeries
+from appliance.api.write.small_requests import SmallRequests
 from appliance.errors import InvalidArgument
 from appliance.ingest.influx.values import YEAR_1970_NS
 from appliance.ingest.missing_times import earlier_counts
@@ -50,6 +51,7 @@ class WriteRequests:
     def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._series = WrittenSeries(node)
+        self._small = SmallRequests(node)
         self._known = KnownRequests(node)
 
     def at_once(
@@ -58,16 +60,21 @@ class WriteRequests:
         """Convert a small or recognised write request to its operation. None: use `steps`. Raises NotApplied."""
         if (operation := self._single(raw, caller, sender)) is not None:
             return operation
-        if (known := self._known.recognise(raw, caller)) is not None:
+        signature = signature_of(raw)
+        if (operation := self._small.recognise(raw, signature, caller, sender)) is not None:
+            return operation
+        if (known := self._known.recognise(raw, signature, caller)) is not None:
             return finish(self._operation_steps(sender, *known))
-        if len(raw) <= FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller, sender)) is not None:
-            return finish(few)
+        if len(raw) <= FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller)) is not None:
+            if few.is_small and self._node.state.takes_batches:
+                return self._small.learn(raw, signature, few, caller, sender)
+            return finish(self._few_steps(raw, few, caller, sender))
         return finish(self.steps(raw, caller, sender)) if len(raw) <= PART_BYTES else None
 
     def steps(self, raw: bytes, caller: Caller, sender: Sender | None = None) -> Steps[command_pb2.Operation]:
         """Convert any write request to its operation, in steps of a few milliseconds. Raises NotApplied."""
-        if len(raw) > FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller, sender)) is not None:
-            return (yield from few)
+        if len(raw) > FEW_AT_ONCE_BYTES_MAX and (few := self._few(raw, caller)) is not None:
+            return (yield from self._few_steps(raw, few, caller, sender))
         elements = (yield from read_together(raw)) or (yield from read_elements(raw))
         bits = elements.bits
         texts: list[bytes] = []
@@ -137,26 +144,32 @@ class WriteRequests:
             operation.has_own_times = True
         return operation
 
-    def _few(self, raw: bytes, caller: Caller, sender: Sender | None) -> Steps[command_pb2.Operation] | None:
-        """Return the conversion of a request with a few elements of numbers whose series exist, or else None."""
+    def _few(self, raw: bytes, caller: Caller) -> FewElements | None:
+        """Read and authorise a request with a few elements of numbers whose series exist. None for any other."""
         few = read_few(raw)
         if few is None or (rest := read_rest(raw, few[1])) is None:
             return None
-        keys, kinds, times, values = zip(*few[0], strict=True)
+        keys, kinds, times, values, places = zip(*few[0], strict=True)
         ids = list(map(self._node.state.series_id, keys))
         if tuple([series_id & KIND_MASK for series_id in ids]) != kinds:
             return None
         producer_id = validate.producer(*rest)
         for key in keys if caller.is_limited else ():
             caller.check_write(*names_of(key))
-        series = np.array(ids, np.int64)
+        counts = [len(column) // 8 for column in times]
+        return FewElements(keys, kinds, ids, counts, times, values, places, producer_id, rest[1])
+
+    def _few_steps(
+        self, raw: bytes, few: FewElements, caller: Caller, sender: Sender | None
+    ) -> Steps[command_pb2.Operation]:
+        series = np.array(few.ids, np.int64)
         lengths = None
-        if max(map(len, times)) > 8:
-            lengths = np.array([len(column) >> 3 for column in times], np.int64)
+        if max(few.counts) > 1:
+            lengths = np.array(few.counts, np.int64)
             series = series.repeat(lengths)
-        batch = Batch(series, _column(times), _column(values), (), (), (), lengths)
-        self._known.note(raw, batch, keys, caller)
-        return self._operation_steps(sender, batch, None, producer_id, rest[1])
+        batch = Batch(series, _column(few.times), _column(few.values), (), (), (), lengths)
+        self._known.note(raw, batch, few.keys, caller)
+        return self._operation_steps(sender, batch, None, few.producer_id, few.sequence)
 
 
 def _column(pieces: Sequence[memoryview]) -> Column:

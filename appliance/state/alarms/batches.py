@@ -34,7 +34,7 @@ from appliance.state.alarms.firing import AlarmFiring, Cause
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.late_readings import LateReadings
-from appliance.state.alarms.links import NO_ROW, AlarmLinks
+from appliance.state.alarms.links import NO_ROW, AlarmLinks, Sets
 from appliance.state.alarms.rules import Rule
 from appliance.state.alarms.series import Value, present_value
 from appliance.state.log_times import Now
@@ -47,7 +47,7 @@ from appliance.tsdb.head import Rows, bits_of
 from appliance.tsdb.head_parts import ranges
 from appliance.tsdb.series.batch_writes import RowReadings
 from appliance.tsdb.series.present_readings import PresentColumns, Reading, distinct_rows
-from appliance.tsdb.series.stats import KIND
+from appliance.tsdb.series.stats import KIND, LAST_TIME
 from appliance.tsdb.series.table import SeriesTable
 
 _BITS: Final = struct.Struct("<q")
@@ -173,6 +173,39 @@ class AlarmBatches:
         self._renew_silences(watched, now)
         self._evaluate_values(watched, {}, (), now, is_import=is_import, earlier=earlier)
 
+    def are_steady(self, readings: RowReadings) -> Mask:
+        """Return a mask of the numbers that only restart the timers of their instances: see `note_steady`.
+
+        The answer holds for a series if it is true for all its readings, and `PresentReadings.are_plain` is too.
+        """
+        links, bounds, array = self._links, self._bounds, self._series.stats.array
+        rows = readings.rows
+        is_steady = links.are_linked(rows)
+        value_sets = links.value_sets[rows] * is_steady
+        floats = values_of(array[KIND].take(rows), readings.bits).floats
+        is_alive = (readings.times > array[LAST_TIME].take(rows)) & ~np.isnan(floats)
+        if np.count_nonzero(is_zero := floats == 0):
+            is_alive[is_zero] &= ~links.are_offline_at_zero(rows[is_zero])
+        is_steady &= is_alive | ~np.logical_or(links.silence_sets[rows], value_sets)
+        if np.count_nonzero(value_sets):
+            positions, slots = links.members(value_sets)
+            values = floats[positions]
+            may_change = bounds.are_exceeded(slots, values, values) | self._are_summing(slots)
+            is_steady[positions[may_change | bounds.is_on_text[slots] | bounds.is_on_count[slots]]] = False
+        for names in set(self._ahead.values()):
+            is_steady &= rows != self._series.rows.get(key_of(*names), NO_ROW)
+        return is_steady
+
+    def note_steady(self, rows: Rows, now: Now) -> None:
+        """Do as `evaluate` for steady readings of these rows: renew the silences, and note the arrival for delays."""
+        links = self._links
+        if np.count_nonzero(sets := links.silence_sets[rows]):
+            self._renew(sets, now)
+        if self._instances.follows_backlogs and np.count_nonzero(sets := links.value_sets[rows]):
+            _, slots = links.members(sets)
+            if len(slots := slots[self._bounds.has_delay[slots]]):
+                self._instances.note_arrivals(slots, now)
+
     def _watched(self, readings: RowReadings, positions: Rows) -> _Watched:
         rows, times, bits = readings.rows, readings.times, readings.bits
         if len(positions) < len(rows):
@@ -197,6 +230,9 @@ class AlarmBatches:
             return
         if self._present.is_enabled:
             sets = sets[_alive_row_indexes(watched, self._offline(watched))]
+        self._renew(sets, now)
+
+    def _renew(self, sets: Sets, now: Now) -> None:
         _, slots = self._links.members(distinct_rows(sets, self._links.set_count)[0])
         # An open capture must see each instance before it changes, which the vectorised path would skip.
         if not self._instances.captures.is_any_open:

@@ -122,6 +122,12 @@ class AlarmLinks:
         begun = self._look_up(rows[firsts].tolist(), now)
         return {slot: firsts.item(position) for slot, position in begun.items()}
 
+    def are_linked(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return a mask of the rows that were looked up. A write to another may create instances."""
+        self._fit_table()
+        is_linked: NDArray[np.bool_] = self.value_sets[rows] != _UNKNOWN
+        return is_linked
+
     def are_offline_at_zero(self, rows: Rows) -> NDArray[np.bool_]:
         """Return for each linked row whether a 0 in the current operation means that its device is offline."""
         found = self._is_offline_at_zero[rows] & self.ignores_offline

@@ -106,10 +106,8 @@ class AlarmTable:
         self.schedule = self._instances.schedule
         self.ahead = self._readings.ahead
         self.late = self._readings.late
-        self._batches = AlarmBatches(
-            series, self._links, self._instances, self._firing, self.ahead, self.late
-        )
-        self.windows = AlarmWindows(series, zones, self._links, self._batches)
+        self.batches = AlarmBatches(series, self._links, self._instances, self._firing, self.ahead, self.late)
+        self.windows = AlarmWindows(series, zones, self._links, self.batches)
         self._patterns = PatternCheck(series, self.rules)
         self.node_problems: set[ProblemKey] = set()
         self._dirty_problems: set[ProblemKey] = set()
@@ -259,7 +257,7 @@ class AlarmTable:
         Both differ only by imported history.
         """
         if len(evaluated.rows):
-            self._batches.evaluate(evaluated, now, is_import=is_import)
+            self.batches.evaluate(evaluated, now, is_import=is_import)
         append(self._series, readings)
         self._present.end_operation()
 

@@ -32,14 +32,13 @@ from raftberry.internal.v1 import command_pb2
 
 Column = NDArray[np.int64]
 
-FEW_READINGS_MAX: Final = 16
-"""The most readings for which a Python loop is used instead of numpy: see `decode_few`."""
-
 # The first byte of a column gives its form: plain int64, evenly spaced, pcodec, or 16-bit offsets from a minimum.
 _RAW: Final = b"\0"
 _EVEN: Final = b"\1"
 _PACKED: Final = b"\2"
 _NARROW: Final = b"\3"
+_NARROW_READINGS_MIN: Final = 17
+"""For fewer series, the calls of numpy cost more than the bytes that they save."""
 _NARROW_READINGS_END: Final = 512
 """For fewer series, starting pcodec takes 5% of a write's time and saves a few hundred bytes at most."""
 
@@ -150,19 +149,6 @@ def decode_batch(write: command_pb2.WriteBatch) -> DecodedBatch:
     return DecodedBatch(batch, placed, parts, lengths)
 
 
-def decode_few(write: command_pb2.WriteBatch) -> list[tuple[int, int, int]]:
-    """Fast path: return series id, time and bits of each reading of a tiny batch, or [] if it needs `decode_batch`.
-
-    It must have no runs, names, texts or origins. For so few readings, numpy costs several times as much as a loop.
-    """
-    count = write.count
-    if not 0 < count <= FEW_READINGS_MAX or write.runs or write.names or write.texts or write.origins:
-        return []
-    series = decode_series(write.series, count).tolist()
-    times = decode_times(write.times, count).tolist()
-    return list(zip(series, times, decode_values(write.values, count).tolist(), strict=True))
-
-
 def _with_runs(
     series: SeriesIds, times: Times, bits: Column, runs: list[command_pb2.WriteBatch.Run]
 ) -> tuple[SeriesIds, Column, Times, Column, list[tuple[int, command_pb2.WriteBatch.Run]]]:
@@ -241,7 +227,7 @@ def encode_series(series: Column) -> bytes:
             and not np.count_nonzero(series[1:] - series[:-1] - step)
         ):
             return _EVEN + _FIRST_AND_STEP.pack(first, step)
-    if FEW_READINGS_MAX < len(series) < _NARROW_READINGS_END:
+    if _NARROW_READINGS_MIN <= len(series) < _NARROW_READINGS_END:
         least = series.item(series.argmin())
         if series.item(series.argmax()) - least < 1 << 16:
             return _NARROW + _ONE.pack(least) + (series - least).astype("<u2").tobytes()
@@ -274,6 +260,22 @@ def decode_times(packed: bytes, count: int) -> Times:
     if packed[:1] == _EVEN and len(packed) == 1 + _ONE.size:
         return np.frombuffer(packed[1:] * count, np.int64)
     return _unpacked("times", packed, count)
+
+
+def encode_time_bytes(times: bytes) -> bytes:
+    """Do as `encode_times` without numpy, for the bytes of fewer than ENCODE_READINGS_MIN times."""
+    first = times[:8]
+    return _EVEN + first if times == first * (len(times) // 8) else _RAW + times
+
+
+def time_bytes(packed: bytes, count: int) -> bytes:
+    """Return the bytes of `decode_times`, without numpy for the forms that a few times have."""
+    form, content = packed[:1], packed[1:]
+    if form == _EVEN and len(content) == 8:
+        return content * count
+    if form == _RAW and len(content) == 8 * count:
+        return content
+    return decode_times(packed, count).tobytes()
 
 
 def decode_values(values: bytes, count: int) -> Column:

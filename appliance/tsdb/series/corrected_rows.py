@@ -51,6 +51,10 @@ class CorrectedRows:
         number = self.corrections.keys.get(self._stats.keys[row])
         return None if number is None else self._by_series[number]
 
+    def are_corrected(self, rows: Rows) -> NDArray[np.bool_]:
+        is_corrected: NDArray[np.bool_] = self._all_numbers()[rows] != _UNCORRECTED
+        return is_corrected
+
     def shown(self, rows: Rows, times: Times, bits: Bits) -> Shown | None:
         """Apply the corrections to stored readings of any series.
 

@@ -41,6 +41,11 @@ def series_checksum(batch: Batch, keys: Sequence[SeriesKey]) -> int:
     return zlib.crc32(kinds.data, zlib.crc32(b"".join(keys)))
 
 
+def columns_header(keys: Sequence[SeriesKey], kinds: Sequence[int]) -> bytes:
+    """Return the bytes that `series_checksum` sums up."""
+    return b"".join(keys) + bytes([kind - FLOAT_KIND for kind in kinds])
+
+
 def with_values(batch: Batch, checksum: int) -> int:
     """Continue the batch's `series_checksum` over its values and texts, which gives `fingerprint_columns`."""
     return _with_texts(batch, zlib.crc32(batch.bits.tobytes(), checksum))
@@ -55,7 +60,7 @@ def fingerprint_parts(batch: Batch, keys: Sequence[SeriesKey]) -> int:
         keys, [1] * len(keys) if batch.lengths is None else batch.lengths.tolist(), strict=True
     ):
         part = slice(8 * begin, 8 * (begin + count))
-        checksum = _header(key, count, batch.series.item(begin) & KIND_MASK, checksum)
+        checksum = zlib.crc32(part_header(key, count, batch.series.item(begin) & KIND_MASK), checksum)
         if count > 1:
             checksum = zlib.crc32(times[part], checksum)
         checksum = zlib.crc32(values[part], checksum)
@@ -66,7 +71,7 @@ def fingerprint_parts(batch: Batch, keys: Sequence[SeriesKey]) -> int:
 def fingerprint_one(key: SeriesKey, kind: int, value: bytes) -> int:
     """Return the checksum of a batch of one number."""
     assert kind != TEXT_KIND
-    return zlib.crc32(value, _header(key, 1, kind, 0))
+    return zlib.crc32(part_header(key, 1, kind) + value)
 
 
 def times_checksum(times: bytes) -> int:
@@ -74,9 +79,9 @@ def times_checksum(times: bytes) -> int:
     return (zlib.crc32(times) or 1) if times else 0
 
 
-def _header(key: SeriesKey, count: int, kind: int, checksum: int) -> int:
-    names = zlib.crc32(b"%b\0%b\0" % encoded_names_of(key), checksum)
-    return zlib.crc32(_HEADER.pack(count, kind - FLOAT_KIND), names)
+def part_header(key: SeriesKey, count: int, kind: int) -> bytes:
+    """Return what `fingerprint_parts` sums up before the times and values of a part."""
+    return b"%b\0%b\0" % encoded_names_of(key) + _HEADER.pack(count, kind - FLOAT_KIND)
 
 
 def _with_texts(batch: Batch, checksum: int) -> int:

@@ -231,6 +231,19 @@ class PresentReadings:
         times[~is_there] = TIME_MIN
         return PresentColumns(is_there, times, bits)
 
+    def are_plain(self, rows: Rows, times: Times) -> NDArray[np.bool_]:
+        """Return a mask of the readings before and after which the present reading is the last one, as it is stored."""
+        array = self._stats.array
+        is_plain: NDArray[np.bool_] = np.maximum(times, array[LAST_TIME].take(rows)) <= self.horizon
+        if self._kept:
+            is_plain &= ~self._are_kept(rows)
+        if self._corrected.corrections:
+            is_plain &= ~self._corrected.are_corrected(rows)
+        if self._windows:
+            refs = array[REF].take(rows).tolist()
+            is_plain &= ~np.fromiter(map(self._windows.__contains__, refs), np.bool_, len(refs))
+        return is_plain
+
     def _are_kept(self, rows: Rows) -> NDArray[np.bool_]:
         """Return a mask of the rows whose last reading is of the future or hidden."""
         if not self._kept:

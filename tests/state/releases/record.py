@@ -16,12 +16,15 @@ import sys
 from pathlib import Path
 
 from tests.state.releases import replay
+from tests.state.releases.fleets import fleet_history
 from tests.state.releases.histories import random_history
 from tests.state.releases.subjects import SUBJECTS, subject_history
 
 SEED_COUNT = 20
 RECORDED_COUNT = 2
 SUBJECTS_FROM_LEVEL = 13
+FLEETS_FROM_LEVEL = 17
+RECORDED_FLEET_COUNT = 6
 
 
 def check_lines(found: list[str | None], expected: list[str | None]) -> None:
@@ -54,6 +57,17 @@ def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
         (folder / f"subjects-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
 
 
+def compare_fleets(tree: Path, level: int, folder: Path | None) -> None:
+    histories = [fleet_history(level, seed) for seed in range(RECORDED_FLEET_COUNT if folder else SEED_COUNT)]
+    answers = _replay_in(tree, [(history,) for history in histories], "replay_fleet")
+    recorded = list(zip(histories, answers, strict=True))
+    for history, lines in recorded:
+        check_lines(replay.replay_fleet(history), lines)
+    print(f"level {level}: the same answers to {len(recorded)} histories of many sensors")
+    if folder:
+        (folder / f"fleets-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
+
+
 def main(tree: Path, folder: Path | None = None) -> None:
     level = runpy.run_path(str(tree / "appliance/features.py"))["LEVEL"]
     recorded = []
@@ -70,6 +84,8 @@ def main(tree: Path, folder: Path | None = None) -> None:
         (folder / f"level-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
     if level >= SUBJECTS_FROM_LEVEL:
         compare_subjects(tree, level, folder)
+    if level >= FLEETS_FROM_LEVEL:
+        compare_fleets(tree, level, folder)
 
 
 if __name__ == "__main__":

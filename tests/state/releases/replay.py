@@ -247,6 +247,35 @@ def replay_subject(history):
         return SubjectReplay().run(history)
 
 
+# The histories of fleets.py.
+
+
+def fleet_limits():
+    """Return a context in which the busiest producers displace each other's details."""
+    return patch.object(sys.modules["appliance.limits"], "PRODUCER_DETAILS_MAX", 700)
+
+
+def fleet_options():
+    return state.StateOptions(producers_max=16)
+
+
+class FleetReplay(SubjectReplay):
+    """Notes the verdict of each write, and the hash and the alarms' events after each entry."""
+
+    options = staticmethod(fleet_options)
+
+    def _apply_last(self):
+        line = Replay._apply_last(self)
+        events = self._state.alarms.events
+        serialized = (event.SerializeToString(deterministic=True) for event in events.by_id.values())
+        return f"{line}, {events.last_id} events {_digest(serialized)}"
+
+
+def replay_fleet(history):
+    with fleet_limits():
+        return FleetReplay().run(history)
+
+
 if __name__ == "__main__":
     function = globals()[sys.argv[1]]
     json.dump([function(*arguments) for arguments in json.load(sys.stdin)], sys.stdout)

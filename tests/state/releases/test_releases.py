@@ -13,9 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.state.fakes import RELEASED_LEVELS
-from tests.state.releases.record import SUBJECTS_FROM_LEVEL, check_lines
-from tests.state.releases.replay import replay, replay_subject
+from appliance.state import small_writes
+from tests.state.fakes import RELEASED_LEVELS, seeds
+from tests.state.releases.record import (
+    FLEETS_FROM_LEVEL,
+    RECORDED_FLEET_COUNT,
+    SUBJECTS_FROM_LEVEL,
+    check_lines,
+)
+from tests.state.releases.replay import replay, replay_fleet, replay_subject
 from tests.state.releases.subjects import SUBJECTS
 
 FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
@@ -61,3 +67,17 @@ def test_a_table_goes_through_a_dense_history_as_in_the_release(subject: str, le
     history, lines = recorded(level, "subjects")[f"{subject}-{seed}"]
 
     check_lines(replay_subject(history), lines)
+
+
+@pytest.mark.parametrize("level", [level for level in RELEASED_LEVELS if level >= FLEETS_FROM_LEVEL])
+@pytest.mark.parametrize("seed", seeds(3, RECORDED_FLEET_COUNT))
+@pytest.mark.parametrize(
+    "merged_min", [small_writes.MERGED_READINGS_MIN, pytest.param(2, marks=pytest.mark.long)]
+)
+def test_the_merged_writes_of_many_sensors_have_the_verdicts_hashes_and_events_of_the_release(
+    monkeypatch: pytest.MonkeyPatch, level: int, seed: int, merged_min: int
+) -> None:
+    monkeypatch.setattr(small_writes, "MERGED_READINGS_MIN", merged_min)
+    history, lines = recorded(level, "fleets")[seed]
+
+    check_lines(replay_fleet(history), lines)
