@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -33,6 +33,7 @@ from appliance.node.reads.liveness import Liveness
 from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
 from appliance.node.reads.series_kinds import kinds_of
 from appliance.node.reads.watches import Watches
+from appliance.node.reads.window_means import begin_window_means
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.recovery.spooled import spooled_records
 from appliance.node.recovery.stored_backup import (
@@ -69,9 +70,11 @@ from appliance.state.operations import verify_state
 from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.tsdb.query.window_means import WindowMeans, Windows
 from appliance.tsdb.series.view import SeriesView
 from appliance.util.capture import CAPTURED_PER_STEP
 from raftberry.internal.v1 import backup_pb2, command_pb2
@@ -454,6 +457,16 @@ class Node:
             abandon=prepared.abandon,
             on_close=give_back,
         )
+
+    async def window_means(self, series: Sequence[Names], windows: Windows) -> RunningScan[WindowMeans]:
+        """Begin to read the windows' means of a few series together. Always call `aclose` of the result."""
+        with ExitStack() as held:
+            slot = held.enter_context(await self._scan_capacity.take())
+            self.check_in_service()
+            reader = held.enter_context(self._core.store.snapshot())
+            running = begin_window_means(self.state, reader, self._workers, series, windows, slot.give_back)
+            held.pop_all()
+        return running
 
     @asynccontextmanager
     async def open_store(self) -> AsyncIterator[StoreReader]:

@@ -8,6 +8,7 @@ from itertools import compress
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance import features
 from appliance.model import Configuration, Member, Position, Verdict
@@ -44,7 +45,7 @@ from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.origins import OriginTable
 from appliance.tsdb.series.present_readings import Kept, Reading, kept_reading
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import KIND, ONLY_KIND
+from appliance.tsdb.series.stats import FIRST_TIME, KIND, LAST_TIME, ONLY_KIND, READING_COUNT
 from raftberry.internal.v1 import command_pb2
 
 WAITING_READING_BYTES: Final = 5
@@ -283,6 +284,15 @@ class StateReads:
     def find_series(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None:
         """Return the series of numbers with these names, or that of text, or None. Callers only read it."""
         return self._tables.series.find(sensor, metric, is_text=is_text)
+
+    def extents_of(self, refs: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return three rows: the reading count, first time and last time of each ref. All are 0 if it has no series."""
+        stats = self._tables.series.stats
+        rows, is_known = stats.rows_of(refs)
+        is_known &= stats.array[KIND][rows] != DELETED
+        return np.array(
+            [stats.array[column][rows] * is_known for column in (READING_COUNT, FIRST_TIME, LAST_TIME)]
+        )
 
     def present_reading(self, series: Series | None) -> Reading | None:
         """Return the newest reading that is not dated in the future, or None. Alarms evaluate this one."""

@@ -37,6 +37,14 @@ async def kinds_of(state: StateMachine, spec: QuerySpec) -> dict[Names, SeriesKi
     }
 
 
+def kind_of(state: StateMachine, names: Names) -> SeriesKind:
+    """Return the kind of one series for a chart. Begin the read without yielding, as after `kinds_of`."""
+    kind = series_kind(Descriptions(state).describe(*names))
+    if not kind.is_power:
+        return kind
+    return kind._replace(offline_signs=offline_signs(state, offline_sources(state, *names)))
+
+
 async def _described_kinds(state: StateMachine, spec: QuerySpec) -> dict[Names, SeriesKind]:
     """Return, by name, which of a query's series are meters, powers or states, including those with only roll-ups left.
 

@@ -32,8 +32,10 @@ from appliance.tsdb.query.pieces import Indexes, Piece, changes, join_pieces
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.rolled.scanning import ScanRollUps, Selection
 from appliance.tsdb.query.series_reader import SeriesReader
+from appliance.tsdb.query.spec import SeriesKind
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead, Use
 from appliance.tsdb.query.summaries.stand_ins import in_one_window, weighted
+from appliance.tsdb.query.window_means import WindowMeans, Windows, read_window_means
 from appliance.tsdb.query.window_statistics import Statistic, Statistics, StatisticsTable
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -208,6 +210,10 @@ class Scan:
         piece = join_pieces(list(found))
         order = piece.series.argsort()
         return Piece(*(column[order] for column in piece))
+
+    def window_means(self, kinds: Sequence[SeriesKind], windows: Windows) -> list[WindowMeans]:
+        """Return the plain and the time-weighted means of each series, as a chart has them. None may hold text."""
+        return read_window_means(self._chosen, self._store, kinds, windows, self._check)
 
     def statistics(
         self,

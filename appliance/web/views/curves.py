@@ -3,6 +3,9 @@
 Invariant: a curve is read from the store at most once per KEPT_S, however many pages show it, and again after a
 correction. Curves and charts share one queue, so that clients always have a free reader. At most CURVES_MAX curves are
 cached (0.8 MB).
+
+The means of a request's series are read together. Only what that read lacks takes a query for each series: the rises
+of meters, roll-ups, bursts, and the week of a constant.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from typing import Final
 
 from msgspec import Struct
@@ -26,6 +30,7 @@ from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.query.gaps.reporting_intervals import SilenceLimits
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.tsdb.query.window_means import WindowMeans, Windows
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.store_reads import ChartQueue, read_columns, read_reported
@@ -36,7 +41,7 @@ KEPT_S: Final = 300.0
 """The time for which a curve is cached. Only its last half-hour window changes meanwhile."""
 CURVES_MAX: Final = 2_000
 READS_AT_ONCE: Final = 4
-"""The most curves that all pages read at once. A query waits for several event-loop iterations, which are long on a
+"""The most queries that all pages have at once. A query waits for several event-loop iterations, which are long on a
 busy node. With four, the others keep the pool's two slots in use meanwhile."""
 AHEAD_NS: Final = 300 * SECOND_NS
 """The most by which a sensor's clock may be ahead for its readings to count as current."""
@@ -81,13 +86,14 @@ class Curve(Struct, frozen=True):
     `means` holds each window's mean weighted by time, or NaN in an outage. A switch has the plain mean of each window
     with readings, so that a short opening shows. `is_switch` says whether all readings are 0 or 1, as those of a door.
     `rises` holds what a meter counted in each window.
-    `constant` is the value of a series that does not change.
+    `constant` is the value of a series that does not change. `silence_max` is read only if `has_silence_max`.
     """
 
     begin_ms: int
     means: array[float]
     rises: array[float] | None
     silence_max: SilenceMax | None
+    has_silence_max: bool
     is_switch: bool
     constant: float | None
     today: MeterToday | None
@@ -103,6 +109,8 @@ class SeriesCurve(Struct):
 
     rises: list[float | None] | None
     silence_max: SilenceMax | None
+    """Certain only in the answer for a single series, for the form of an alarm. It takes a week of readings."""
+
     is_switch: bool
     is_constant: bool
     today: MeterToday | None
@@ -114,6 +122,16 @@ class CurvesAnswer(Struct):
     curves: list[SeriesCurve]
 
 
+class _Asked(Struct, frozen=True):
+    """What a request wants of a series. `day_ms` is set only for a meter."""
+
+    name: Name
+    kind: Kind
+    begin_ms: int
+    day_ms: int | None
+    wants_silence_max: bool
+
+
 class Curves:
     """The curves of this node's series. Each is read when a page asks for it."""
 
@@ -122,22 +140,25 @@ class Curves:
         self._queue = queue
         self._readers = asyncio.Semaphore(READS_AT_ONCE)
         self._cached: OrderedDict[Name, Curve] = OrderedDict()
+        self._reading: dict[Name, asyncio.Event] = {}
+        """The series that a request is reading, each with the end of that request's read."""
 
     async def find(self, names: Sequence[Name], begin_ms: int, day_ms: int | None = None) -> list[Curve]:
         """Return the curve of each series, from `begin_ms` on. Raise Overloaded if too many requests wait.
 
         `day_ms` is the reader's midnight, from which meters count.
         """
-        descriptions = Descriptions(self._node.state)
+        describe = Descriptions(self._node.state).describe
+        kinds = {name: describe(*name).kind for name in names}
         asked = [
-            (name, day_ms if descriptions.describe(*name).kind is Kind.METER else None) for name in names
+            _Asked(name, kind, begin_ms, day_ms if kind is Kind.METER else None, len(names) == 1)
+            for name, kind in kinds.items()
         ]
-        found = [self._current(name, begin_ms, day) for name, day in asked]
-        if all(found):
-            return [curve for curve in found if curve]
-        async with self._queue.taken():
-            curves = await self._read_concurrently(dict(asked), begin_ms)
-        return [curves[name] for name in names]
+        found = self._known(asked)
+        if len(found) < len(asked):
+            async with self._queue.taken():
+                found |= await self._read_once([one for one in asked if one.name not in found])
+        return [found[name] for name in names]
 
     def is_constant(self, description: Description, value: object) -> bool:
         """Return whether a series was constant when its cached curve was read, and still has this value.
@@ -149,30 +170,60 @@ class Curves:
             return False
         return description.kind is Kind.MEASUREMENT and not description.device_class
 
-    def _current(self, name: Name, begin_ms: int, day_ms: int | None) -> Curve | None:
-        curve = self._cached.get(name)
-        if curve is None or curve.begin_ms != begin_ms or time.monotonic() - curve.read_s > KEPT_S:
+    def _known(self, asked: Sequence[_Asked]) -> dict[Name, Curve]:
+        """Return the curves that need no read."""
+        return {one.name: curve for one in asked if (curve := self._current(one) or self._if_stopped(one))}
+
+    def _current(self, asked: _Asked) -> Curve | None:
+        curve = self._cached.get(asked.name)
+        if curve is None or curve.begin_ms != asked.begin_ms or time.monotonic() - curve.read_s > KEPT_S:
             return None
         if curve.corrections is not self._node.state.corrections.present:
             return None
-        is_other_day = day_ms is not None and (curve.today is None or curve.today.begin_ms != day_ms)
+        if asked.wants_silence_max and not curve.has_silence_max:
+            return None
+        is_other_day = asked.day_ms is not None and (
+            curve.today is None or curve.today.begin_ms != asked.day_ms
+        )
         return None if is_other_day else curve
 
-    async def _read_concurrently(
-        self, days_ms: Mapping[Name, int | None], begin_ms: int
-    ) -> dict[Name, Curve]:
-        """Return the curve of each series in `days_ms`. Requests take turns at the readers, curve by curve."""
-        curves: dict[Name, Curve] = {}
-        pending = iter(days_ms.items())
+    async def _read_once(self, asked: Sequence[_Asked]) -> dict[Name, Curve]:
+        """Wait for the requests that are reading any of these curves, and read those that are still missing."""
+        while other := next((self._reading[one.name] for one in asked if one.name in self._reading), None):
+            await other.wait()
+        found = self._known(asked)
+        missing = [one for one in asked if one.name not in found]
+        done = asyncio.Event()
+        self._reading |= {one.name: done for one in missing}
+        try:
+            return found | await self._read(missing) if missing else found
+        finally:
+            for one in missing:
+                del self._reading[one.name]
+            done.set()
 
-        async def read_pending() -> None:
-            for name, day_ms in pending:
-                async with self._readers:
-                    cached = self._current(name, begin_ms, day_ms)
-                    curves[name] = cached or await self._read(name, begin_ms, day_ms)
+    async def _read(self, asked: Sequence[_Asked]) -> dict[Name, Curve]:
+        """Read and cache the curves. Requests take turns at the readers, query by query."""
+        node = self._node
+        async with self._readers:
+            corrections = node.state.corrections.present
+            start_ns, width_ns = asked[0].begin_ms * MILLISECOND_NS, WINDOW_MS * MILLISECOND_NS
+            windows = Windows(start_ns, width_ns, WINDOW_COUNT, node.cluster_clock.wall_ns())
+            async with aclosing(await node.window_means([one.name for one in asked], windows)) as scan:
+                all_means = [means async for batch in scan for means in batch]
+        curves: dict[Name, Curve] = {}
+        pending = zip(asked, all_means, strict=True)
+
+        async def complete_pending() -> None:
+            for one, means in pending:
+                curve = curves[one.name] = await self._completed(one, means, corrections)
+                self._cached.pop(one.name, None)
+                self._cached[one.name] = curve
+                if len(self._cached) > CURVES_MAX:
+                    self._cached.popitem(last=False)
 
         # An error waits for the other reads, so that none outlives the request.
-        workers = [read_pending() for _ in range(READS_AT_ONCE)]
+        workers = [complete_pending() for _ in range(READS_AT_ONCE)]
         for error in await asyncio.gather(*workers, return_exceptions=True):
             if error is not None:
                 raise error
@@ -184,7 +235,8 @@ class Curves:
         spec = QuerySpec(
             *name, start=min(begin_ms * MILLISECOND_NS, end_ns - 1), end=end_ns, aggregations=wanted
         )
-        columns = await read_columns(self._node, spec)
+        async with self._readers:
+            columns = await read_columns(self._node, spec)
         return [values[-1] if values else None for _, values in columns.values()]
 
     async def _today(
@@ -222,79 +274,79 @@ class Curves:
         )
         return low if low == high else None
 
-    def _has_stopped(self, name: Name) -> bool:
+    def _if_stopped(self, asked: _Asked) -> Curve | None:
+        """Return the empty curve of a measurement that has long stopped, or else None."""
         state, now_ns = self._node.state, self._node.cluster_clock.wall_ns()
-        if (series := state.find_series(*name)) is None:
-            return False
+        if asked.kind is not Kind.MEASUREMENT or (series := state.find_series(*asked.name)) is None:
+            return None
         view = state.corrections.view_of(series)
-        return now_ns - view.last_time > stopped_after_ns(view)
+        if now_ns - view.last_time <= stopped_after_ns(view):
+            return None
+        return Curve(
+            begin_ms=asked.begin_ms,
+            means=array("d", [math.nan] * WINDOW_COUNT),
+            rises=None,
+            silence_max=None,
+            has_silence_max=False,
+            is_switch=False,
+            constant=None,
+            today=None,
+            read_s=time.monotonic(),
+            corrections=state.corrections.present,
+        )
 
-    async def _read(self, name: Name, begin_ms: int, day_ms: int | None) -> Curve:
-        corrections = self._node.state.corrections.present
-        kind = Descriptions(self._node.state).describe(*name).kind
-        if kind is Kind.MEASUREMENT and self._has_stopped(name):
-            return Curve(
-                begin_ms=begin_ms,
-                means=array("d", [math.nan] * WINDOW_COUNT),
-                rises=None,
-                silence_max=None,
-                is_switch=False,
-                constant=None,
-                today=None,
-                read_s=time.monotonic(),
-                corrections=corrections,
-            )
-        is_meter = kind is Kind.METER
-        columns = {
-            Aggregation.MEAN: [math.nan] * WINDOW_COUNT,
-            Aggregation.COUNT: [0.0] * WINDOW_COUNT,
-            Aggregation.TIME_MEAN: [math.nan] * WINDOW_COUNT,
-        }
+    async def _completed(self, asked: _Asked, found: WindowMeans, corrections: Corrections) -> Curve:
+        """Make a series' curve from its means, and query what they lack."""
+        name, begin_ms, is_meter = asked.name, asked.begin_ms, asked.kind is Kind.METER
+        plain = found.means.tolist()
+        switches = is_switch(plain, found.counts.tolist())
+        columns: dict[Aggregation, list[float]] = {}
+        if asked.wants_silence_max or (found.time_means is None and (is_meter or not switches)):
+            columns[Aggregation.TIME_MEAN] = [math.nan] * WINDOW_COUNT
         if is_meter:
             columns[Aggregation.INCREASE] = [0.0] * WINDOW_COUNT
             columns[Aggregation.LAST] = [math.nan] * WINDOW_COUNT
-        spec = QuerySpec(
-            *name,
-            start=begin_ms * MILLISECOND_NS,
-            end=(begin_ms + WINDOW_COUNT * WINDOW_MS) * MILLISECOND_NS,
-            aggregations=tuple(columns),
-            step_ns=WINDOW_MS * MILLISECOND_NS,
-            as_chart=True,
-            caveats_max=1,
-            wants_silence_limits=True,
-        )
-        found, report = await read_reported(self._node, spec)
-        for aggregation, (times_ms, values) in found.items():
-            for time_ms, value in zip(times_ms, values, strict=True):
-                columns[aggregation][round((time_ms - begin_ms) / WINDOW_MS)] = (
-                    math.nan if value is None else value
-                )
-        switches = is_switch(columns[Aggregation.MEAN], columns[Aggregation.COUNT])
-        means = columns[Aggregation.MEAN if switches else Aggregation.TIME_MEAN]
+        limits = await self._fill(columns, asked) if columns else None
+        if found.time_means is not None:
+            columns[Aggregation.TIME_MEAN] = found.time_means.tolist()
         rises = None
         if is_meter:
             # A window without a mean lies in an outage, and stays a gap.
             pairs = zip(columns[Aggregation.INCREASE], columns[Aggregation.TIME_MEAN], strict=True)
             rises = array("d", (mean if math.isnan(mean) else rise for rise, mean in pairs))
-        today = None
-        if is_meter and day_ms is not None:
-            today = await self._today(name, day_ms, begin_ms, columns)
-        curve = Curve(
+        return Curve(
             begin_ms=begin_ms,
-            means=array("d", means),
+            means=array("d", plain if switches else columns[Aggregation.TIME_MEAN]),
             rises=rises,
-            silence_max=report.silence_limits and SilenceMax.of(report.silence_limits),
+            silence_max=limits and SilenceMax.of(limits),
+            has_silence_max=asked.wants_silence_max,
             is_switch=switches,
-            constant=await self._constant(name, begin_ms, columns[Aggregation.MEAN]),
-            today=today,
+            constant=await self._constant(name, begin_ms, plain),
+            today=None if asked.day_ms is None else await self._today(name, asked.day_ms, begin_ms, columns),
             read_s=time.monotonic(),
             corrections=corrections,
         )
-        self._cached.pop(name, None)
-        self._cached[name] = curve
-        if len(self._cached) > CURVES_MAX:
-            self._cached.popitem(last=False)
-        return curve
+
+    async def _fill(self, columns: dict[Aggregation, list[float]], asked: _Asked) -> SilenceLimits | None:
+        """Put the results of a query into the windows of `columns`, and return the silence limits if asked for."""
+        spec = QuerySpec(
+            *asked.name,
+            start=asked.begin_ms * MILLISECOND_NS,
+            end=(asked.begin_ms + DAY_MS) * MILLISECOND_NS,
+            aggregations=tuple(columns),
+            step_ns=WINDOW_MS * MILLISECOND_NS,
+            as_chart=True,
+            caveats_max=1 if asked.wants_silence_max else 0,
+            wants_silence_limits=asked.wants_silence_max,
+        )
+        async with self._readers:
+            found, report = await read_reported(self._node, spec)
+        for aggregation, (times_ms, values) in found.items():
+            for time_ms, value in zip(times_ms, values, strict=True):
+                columns[aggregation][round((time_ms - asked.begin_ms) / WINDOW_MS)] = (
+                    math.nan if value is None else value
+                )
+        return report.silence_limits
 
 
 def _rounded(values: Sequence[float]) -> list[float | None]:

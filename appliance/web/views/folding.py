@@ -49,6 +49,11 @@ REST_PER_WORK: Final = 3
 STALE_S: Final = 60.0
 """The age from which lists are reported as behind, so that the page soon asks again."""
 
+EXTENTS_PER_STEP: Final = 8_192
+"""The names whose times and counts are looked up in one step, of about half a millisecond."""
+
+_NO_REF: Final = -1
+
 _FACTS: Final = np.dtype(
     [
         ("first_ns", np.float64),
@@ -59,6 +64,17 @@ _FACTS: Final = np.dtype(
     ]
 )
 """The facts of a name. `family` is a hash, which is odd for a family with ids."""
+
+_TRAITS: Final = np.dtype([("refs", np.int64, 2), ("is_kept", np.bool_), ("family", np.int64)])
+"""What no reading changes about a name: the refs of its numbers and of its text, and two of its facts."""
+
+
+class _Traits(Struct, frozen=True):
+    """A row of _TRAITS for each name of a catalog. They are valid while the state's `version` is the same."""
+
+    catalog: SeriesCatalog
+    version: Hashable
+    rows: NDArray[np.void]
 
 
 class TileLists(Struct, frozen=True):
@@ -76,6 +92,7 @@ class Folding:
         self._node = node
         self._catalogs = catalogs
         self._cached: TileLists | None = None
+        self._traits: _Traits | None = None
         self._made_s = 0.0
         self._took_s = 0.0
         self._renewal: asyncio.Task[TileLists] | None = None
@@ -123,8 +140,12 @@ class Folding:
         is_behind = self._catalogs.is_behind(catalog)
         state = self._node.state
         edited_version = Descriptions(state).edited_version
+        version = edited_version, state.series_version, tuple(state.settings.separated.values())
+        traits = self._traits
+        if traits is None or traits.catalog is not catalog or traits.version != version:
+            traits = self._traits = _Traits(catalog, version, await _traits_of(catalog, state))
         listed, folded = await _fold(
-            catalog.shown, await _facts_of(catalog, state), self._node.cluster_clock.wall_ns()
+            catalog.shown, await _facts_of(traits.rows, state), self._node.cluster_clock.wall_ns()
         )
         self._cached = TileLists(catalog, listed, folded, is_behind, edited_version)
         self._made_s = time.monotonic()
@@ -132,24 +153,33 @@ class Folding:
         return self._cached
 
 
-async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.void]:
-    """Return a row of _FACTS for each name of the catalog, over its numbers and its text together."""
-    facts = np.empty(catalog.names.count, _FACTS)
+async def _traits_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.void]:
+    traits = np.empty(catalog.names.count, _TRAITS)
     prefixes = tuple(map(str.encode, state.settings.separated.values()))
     begin = 0
     async for part in yielding(batched(zip(catalog.names, catalog.labels, strict=True), ITEMS_PER_STEP)):
         rows = []
         for name, label in part:
-            first_ns, last_ns, count = np.inf, -np.inf, 0
-            for series in (state.find_series(*name), state.find_series(*name, is_text=True)):
-                if series and series.reading_count:
-                    first_ns, last_ns = min(first_ns, series.first_time), max(last_ns, series.last_time)
-                    count += series.reading_count
+            numbers, texts = state.find_series(*name), state.find_series(*name, is_text=True)
+            refs = numbers.series_ref if numbers else _NO_REF, texts.series_ref if texts else _NO_REF
             room, _, device, _ = label.split("\t")
             is_kept = bool(room) or is_described_by_owner(state.descriptions, device, name)
-            rows.append((first_ns, last_ns, count, is_kept, _family_hash(name[0], prefixes)))
-        facts[begin : begin + len(rows)] = rows
+            rows.append((refs, is_kept, _family_hash(name[0], prefixes)))
+        traits[begin : begin + len(rows)] = rows
         begin += len(rows)
+    return traits
+
+
+async def _facts_of(traits: NDArray[np.void], state: StateMachine) -> NDArray[np.void]:
+    """Return a row of _FACTS for each name, over its numbers and its text together."""
+    facts = np.empty(len(traits), _FACTS)
+    async for begin in yielding(range(0, len(traits), EXTENTS_PER_STEP)):
+        some, part = (rows[begin : begin + EXTENTS_PER_STEP] for rows in (traits, facts))
+        counts, first_ns, last_ns = state.extents_of(some["refs"].T.ravel()).reshape(3, 2, -1)
+        part["first_ns"] = np.where(counts, first_ns, np.inf).min(axis=0)
+        part["last_ns"] = np.where(counts, last_ns, -np.inf).max(axis=0)
+        part["reading_count"] = counts.sum(axis=0)
+        part["is_kept"], part["family"] = some["is_kept"], some["family"]
     return facts
 
 

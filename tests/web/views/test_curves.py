@@ -10,6 +10,7 @@ from appliance.errors import Overloaded
 from appliance.web.views import curves as module
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves
 from appliance.web.views.store_reads import ChartQueue
+from tests.memory_node import memory_node
 from tests.web.web_port import (
     open_query_count,
     spy_on_queries,
@@ -75,6 +76,27 @@ async def test_pages_share_a_few_readers_and_take_turns(node, monkeypatch) -> No
     assert list(map(len, pages.result())) == [20, 20, 1]
     assert max(open_counts) == 4
     assert [spec.sensor for spec in specs].index("single") < 12
+
+
+async def test_pages_that_ask_at_once_share_the_read_even_if_the_first_leaves(node, monkeypatch) -> None:
+    monkeypatch.setattr("appliance.web.views.store_reads.CHARTS_AT_ONCE", 3)
+    specs = spy_on_queries(node)
+    curves = Curves(node, ChartQueue())
+    first, *others = (asyncio.create_task(curves.find(names_of("s"), BEGIN_MS)) for _ in range(3))
+    while not open_query_count(node):
+        await asyncio.sleep(0)
+    first.cancel()
+    assert list(map(len, await asyncio.gather(*others))) == [20, 20]
+    assert len(specs) == 20
+
+
+async def test_a_single_series_gets_its_usual_silence_although_its_curve_is_known() -> None:
+    async with memory_node(now_ns=(BEGIN_MS + 10 * WINDOW_MS) * 1_000_000) as node:
+        await store(node, ("s", "m0"), {BEGIN_MS + 600_000 * number: 20 + number for number in range(30)})
+        curves = Curves(node, ChartQueue())
+        await curves.find(names_of("s"), BEGIN_MS)
+        (curve,) = await curves.find(names_of("s", 1), BEGIN_MS)
+        assert curve.silence_max.busy_ms == 5 * 600_000
 
 
 async def test_a_refused_curve_fails_its_page_and_leaves_no_query_open(node) -> None:

@@ -65,6 +65,20 @@ async def test_many_small_crowds_are_listed_last(node, http, count: int, is_last
     assert (len(listed), listed[: len(own)] == own) == (count + len(own), is_last)
 
 
+async def test_new_readings_unfold_a_device_without_a_walk_through_all_series(
+    node, http, monkeypatch
+) -> None:
+    await hear(node, ["cellar"], 0)
+    await hear(node, ["attic", "shed"], 40 * 24 * HOUR)
+    assert await devices(http) == ["cellar"]
+    with monkeypatch.context() as patched:
+        patched.delattr(folding, "_traits_of")
+        await hear(node, ["shed"], 0)
+        assert await devices(http) == ["cellar", "shed"]
+    await node.store("attic", "m", {NOW_NS: "new text"})
+    assert await devices(http) == ["attic", "cellar", "shed"]
+
+
 async def test_home_is_not_folded_empty(node, http) -> None:
     await hear(node, [f"cars/{number}" for number in range(MANY_IDS + 1)], 0)
     assert len(await devices(http)) == MANY_IDS + 1

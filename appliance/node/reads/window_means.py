@@ -1,0 +1,65 @@
+"""Reads the windows' means of several series as one query of the pool. Loop thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import starmap
+
+from appliance.node.reads.scan import RunningScan
+from appliance.node.reads.series_kinds import kind_of
+from appliance.node.workers import ThreadWorkers
+from appliance.state import StateMachine
+from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.series_keys import Names, key_of
+from appliance.tsdb.query.window_means import WindowMeans, Windows
+
+
+class _Abandoned(Exception):
+    """The caller does not want the means any more."""
+
+
+def begin_window_means(
+    state: StateMachine,
+    reader: StoreReader,
+    workers: ThreadWorkers,
+    series: Sequence[Names],
+    windows: Windows,
+    on_close: Callable[[], None],
+) -> RunningScan[WindowMeans]:
+    """Begin a read that yields the means of each series in turn, and closes `reader`."""
+    task = workers.queries.new_task()
+
+    def check() -> None:
+        task.check()
+        if running.is_closed:
+            raise _Abandoned
+
+    def results() -> Iterator[WindowMeans]:
+        with suppress(_Abandoned):
+            for means, is_rolled in zip(scan.window_means(kinds, windows), are_rolled, strict=True):
+                yield means._replace(time_means=None) if is_rolled else means
+
+    kinds = [kind_of(state, names) for names in series]
+    are_rolled = [_may_need_roll_ups(state, names, windows.start) for names in series]
+    scan = state.begin_scan(list(starmap(key_of, series)), reader, check=check)
+    # One more than there are results, so that the only batch also closes the reader.
+    running = RunningScan(
+        results(),
+        reader,
+        workers,
+        position=state.position,
+        at_once=len(series) + 1,
+        task=task,
+        on_close=on_close,
+    )
+    return running
+
+
+def _may_need_roll_ups(state: StateMachine, names: Names, start: int) -> bool:
+    """Return whether roll-ups may stand in for readings of a series from `start` on."""
+    chain = {link.names for link in state.corrections.present.chain(names)}
+    series = state.find_series(*names)
+    if len(chain) == 1 and series and max(series.first_time, series.dropped_before) <= start:
+        return False
+    return bool(state.corrections.roll_ups_of(chain))
