@@ -20,6 +20,11 @@ def test_the_source_reports_exactly_the_codes_of_the_table():
     assert {code for codes in found for code in codes if code} | WITHOUT_CLUSTER == set(PROBLEMS)
 
 
+def test_the_dashboard_has_a_sentence_for_each_code():
+    headlines = (ROOT / "appliance/web/static/cluster/headlines.js").read_text("utf-8")
+    assert set(PROBLEMS) - set(re.findall(r'(?m)^  (\w+): "', headlines)) == set()
+
+
 def test_the_manual_explains_exactly_the_codes_of_the_table():
     explanations = (ROOT / "docs/reference/problems.md").read_text("utf-8").partition("## Codes")[0]
     cells = re.findall(r"\| ((?:`\w+`(?:, )?)+) \|$", explanations, re.MULTILINE)

@@ -22,14 +22,18 @@ function answer() {
   const [heard, openedMinute, said] = CASE;
   Object.assign(live, { own: "a", state: "open", opened_ms: openedMinute * 60e3 });
   const peers = ["a", "b", "c"].map((name) => ({ name, voter: true, peer_address: name }));
+  const stateOf = (name) => (heard[name] >= heard.a ? "up" : "unreachable");
+  const member_states = peers.map(({ name }) => ({ name, state: stateOf(name) }));
   for (const [node, minute] of Object.entries(heard)) {
     Date.now = () => minute * 60e3;
     const role = node === "c" ? "leader" : "follower";
-    const status = { name: node, role, has_quorum: true, peers, problems: [], resources: {}, ...said[node] };
+    const usual = { name: node, role, has_quorum: true, peers, member_states, problems: [], resources: {} };
+    const status = { ...usual, ...said[node] };
     live.take({ node, sent_ms: Date.now(), received_ms: Date.now(), status, events: [] });
   }
   Date.now = () => 30 * 60e3;
-  return [clusterLine(live).text, problemsOf(live).map((problem) => problem.text)];
+  const lines = ({ sentence, reports }) => [sentence, ...reports.map((each) => `${each.reporters}: ${each.text}`)];
+  return [clusterLine(live).text, problemsOf(live).map((problem) => lines(problem).join(" | "))];
 }
 """
 
@@ -94,27 +98,59 @@ def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
 def test_two_voters_get_advice_unless_there_is_another_problem(tmp_path: Path) -> None:
     two = Problem("two_voters", "two")
     assert shown(tmp_path, ALL, a=has(two))[0].startswith("Two Pis are worse than one")
-    assert shown(tmp_path, ALL, a=has(two, NO_BACKUP))[0] == "1 problem: a: no backup"
+    assert shown(tmp_path, ALL, a=has(two, NO_BACKUP))[0] == "1 problem: The backups on a need attention."
 
 
 def test_a_problem_that_stops_writes_comes_first_and_nothing_says_that_writes_go_on(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, a=has(NO_BACKUP), c=has(FULL))
-    assert line == "b has been silent since 0:10. 3 problems: c: no space …"
-    assert problems == ["c: no space", "b is unreachable from a", "a: no backup"]
+    assert (
+        line == "b has been silent since 0:10. 3 problems: Writes through c are refused for lack of space. …"
+    )
+    assert problems == [
+        "Writes through c are refused for lack of space. | c: no space",
+        "b is unreachable.",
+        "The backups on a need attention. | a: no backup",
+    ]
 
 
 def test_a_dead_node_is_one_problem_however_many_report_it(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, a=has(ABSENT), c=has(ABSENT))
     assert line.endswith("Readings are still stored.")
     assert problems == [
-        "b is unreachable from a; the others are a majority, and writes go on (a, c: b is not connected)"
+        "b is unreachable, but the others are a majority, and writes go on. | a,c: b is not connected"
+    ]
+
+
+def test_a_node_that_catches_up_is_not_unreachable_for_lack_of_its_status(tmp_path: Path) -> None:
+    own = {"member_states": [{"name": "b", "state": "catching_up"}], **has(ABSENT)}
+    line, problems = shown(
+        tmp_path, {"a": 30, "c": 30}, a=own, c=has(Problem("catching_up", "47%", node="b"))
+    )
+    assert "silent" not in line
+    assert problems == [
+        "b is reachable, but not from every node. | a: b is not connected",
+        "b is catching up. | c: 47%",
+    ]
+
+
+def test_an_unreachable_node_is_not_catching_up_whatever_an_old_leader_says(tmp_path: Path) -> None:
+    (problem,) = shown(tmp_path, B_DEAD, c=has(Problem("catching_up", "0%", node="b")))[1]
+    assert problem == "b is unreachable, but the others are a majority, and writes go on."
+
+
+def test_reports_with_one_sentence_are_one_problem_and_names_stay_text(tmp_path: Path) -> None:
+    def blind(node: str, text: str) -> dict[str, Any]:
+        return has(Problem("alarm_matches_nothing", text, node=node, subject="$& NODES"))
+
+    assert shown(tmp_path, ALL, a=blind("a", "one"), c=blind("c", "two"))[1] == [
+        "The alarm $& NODES matches no series. | a: one | c: two"
     ]
 
 
 def test_a_sentence_of_an_earlier_version_is_shown_and_may_stop_writes(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, c={"problems": None, "alarms": ["something"]})
     assert line == "b has been silent since 0:10. 2 problems: c: something …"
-    assert problems == ["c: something", "b is unreachable from a"]
+    assert problems == ["c: something", "b is unreachable."]
 
 
 def test_the_line_does_not_speak_for_a_leader_that_is_not_heard(tmp_path: Path) -> None:
@@ -177,7 +213,8 @@ function answer() {
   const peers = ["a", "b", "c"].map((name) => ({ name, voter: true, peer_address: name }));
   function hear(node, minute, step_ms) {
     Date.now = () => minute * 60e3;
-    const status = { name: node, role: "leader", has_quorum: true, peers, problems: [], resources: {} };
+    const member_states = [{ name: "b", state: minute > 10 ? "unreachable" : "up" }];
+    const status = { name: node, role: "leader", has_quorum: true, peers, member_states, problems: [] };
     const received_ms = Date.now() + 1e9 + step_ms;
     live.take({ node, sent_ms: received_ms, received_ms, status, events: [] });
   }

@@ -360,7 +360,12 @@ class Observing:
         if (own := observation.status) is None:
             return observation
         fresh_ns = self._clock.monotonic_ns() - STATUS_FRESH_NS
-        others = [status for at_ns, status in self._statuses.values() if at_ns >= fresh_ns]
+        lost = {peer.name for peer in own.peers if not peer.connected}
+        others = [
+            status
+            for at_ns, status in self._statuses.values()
+            if at_ns >= fresh_ns and status.name not in lost
+        ]
         asked = set(self._names().values()) if self._observed_since_ns < fresh_ns else set()
         states = judge(own, others, silent=asked - {status.name for status in others})
         return replace(observation, status=replace(own, member_states=states))

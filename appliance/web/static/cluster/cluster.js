@@ -6,14 +6,16 @@ import { Plot } from "../plot.js";
 import { isOwner } from "../session.js";
 import { Dot } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef } from "../ui/preact.js";
+import { withCommands } from "../ui/warnings.js";
 import { DeadNodeActions } from "./dead-node.js";
 import { ForwardingCard } from "./forwarding.js";
-import { rolesOf } from "./members.js";
+import { rolesOf, stateOf, unreachableNames } from "./members.js";
 import { leaderStatus, problemsOf } from "./problems.js";
 import { WearCard } from "./wear.js";
 
 /** @import { CatchUpStatus, ObservedStatus } from "#api" */
 /** @import { Pace } from "../live.js" */
+/** @import { ShownProblem } from "./problems.js" */
 
 const SPAN_S = 300;
 const HOUR_S = 3600;
@@ -68,7 +70,8 @@ export default function ClusterPage() {
 
 /** @param {{ best: ObservedStatus, names: string[] }} props `best`: the status of the node that knows most */
 function Tiles({ best, names }) {
-  const heard = names.filter((name) => !live.isSilent(name));
+  const unreachable = unreachableNames(live);
+  const heard = names.filter((name) => !unreachable.includes(name));
   const stored = format.bytes(best.store_size_bytes + best.journal_size_bytes);
   const longest = format.latency(best.commit_latency_us_max);
   const texts = best.text_series_count ? `and ${format.count(best.text_series_count)} of text, ` : "";
@@ -94,37 +97,42 @@ function Tiles({ best, names }) {
 function Problems() {
   const all = problemsOf(live);
   const found = all.filter(({ severity }) => severity !== "hint");
+  const hints = all.filter(({ severity }) => severity === "hint");
   const list = html`<div>
     <strong>${format.counted(found.length, "problem")}</strong>
-    <ul>${found.map(({ text }) => html`<li>${text}</li>`)}</ul>
+    <ul>${found.map((problem) => html`<li><${ProblemText} problem=${problem} /></li>`)}</ul>
   </div>`;
   return html`<section class=${found.length ? "card alarms ring" : "card alarms"} aria-label="Problems" role="status">
     ${found.length ? list : html`<strong>No problems</strong>`}
-    ${all.map(({ severity, text }) => severity === "hint" && html`<div class="muted">${text}</div>`)}
+    ${hints.map((problem) => html`<div class="muted"><${ProblemText} problem=${problem} /></div>`)}
   </section>`;
 }
 
+/** @param {{ problem: ShownProblem }} props */
+const ProblemText = ({ problem }) =>
+  html`<p class="headline">${problem.sentence}</p>
+    ${problem.reports.map(({ reporters, text }) => {
+      // In elements, so that a command which ends the text is the last child, and gets a line of its own.
+      const parts = withCommands(text).map((part) =>
+        typeof part === "string" ? part && html`<span>${part}</span>` : part,
+      );
+      return html`<p class="detail"><b>${reporters.join(", ")}: </b>${parts}</p>`;
+    })}`;
+
 /** @param {{ name: string, best: ObservedStatus }} props */
 function NodeCard({ name, best }) {
+  const { state, catch_up: catchUp = null } = stateOf(live, name) ?? {};
+  const isUnreachable = state === "unreachable";
   const status = live.statusOf(name);
-  const isSilent = live.isSilent(name);
   const isCopy = rolesOf(live).copies.includes(name);
   const role = isCopy && status?.role === "learner" ? "replica" : status?.role;
-  const catchUp = isSilent ? null : (catchUpOf(name, best) ?? catchUpOf(name, status));
-  const roleLook = catchUp ? "warn" : role && (ROLE_LOOKS[role] ?? "warn");
-  const look = isSilent ? (isCopy ? "warn" : "bad") : roleLook;
+  const [label, look] = pillOf(state, live.isSilent(name) ? undefined : role, isCopy);
   // A change of the members needs a majority.
-  const mayChange = isSilent && isOwner() && !live.isNew && live.statusOf(live.own)?.has_quorum;
-  const facts = status && hasFigures(status) ? [...progressOf(name, catchUp), ...factsOf(status, best)] : [];
-  const why = status
-    ? `Last seen ${format.ago(live.silentSince(name))}. What follows is from then.`
-    : `${live.own} has no link to it.`;
-  return html`<li class=${isSilent ? "card node away" : "card node"}>
-    <h3>
-      <${Dot} colour=${live.colourOf(name)} />${name}
-      <span class="pill ${look}">${isSilent ? "unreachable" : catchUp ? "catching up" : role}</span>
-    </h3>
-    ${isSilent && html`<p class="why">${why}</p>`}
+  const mayChange = isUnreachable && isOwner() && !live.isNew && live.statusOf(live.own)?.has_quorum;
+  const facts = [...progressOf(name, catchUp), ...(status && hasFigures(status) ? factsOf(status, best) : [])];
+  return html`<li class=${isUnreachable ? "card node away" : "card node"}>
+    <h3><${Dot} colour=${live.colourOf(name)} />${name}<span class="pill ${look}">${label}</span></h3>
+    ${live.isSilent(name) && html`<p class=${isUnreachable ? "why" : "muted"}>${lackOfStatus(name, isUnreachable)}</p>`}
     ${mayChange && html`<${DeadNodeActions} name=${name} />`}
     <dl class="facts">
       ${facts.map(([label, text, meter]) => html`<dt>${label}</dt><dd><span>${text}</span>${meter}</dd>`)}
@@ -132,8 +140,22 @@ function NodeCard({ name, best }) {
   </li>`;
 }
 
-/** Return a member's progress as a node reports it. @param {string} name @param {ObservedStatus | null} [reporter] */
-const catchUpOf = (name, reporter) => reporter?.peers.find((peer) => peer.name === name)?.catch_up ?? null;
+/**
+ * Return the label and the look of a member's state. One that is up shows its role, if its status is fresh.
+ * @param {string | undefined} state @param {keyof typeof ROLE_LOOKS | undefined} role @param {boolean} isCopy
+ */
+function pillOf(state, role, isCopy) {
+  if (state === "unreachable") return ["unreachable", isCopy ? "warn" : "bad"];
+  if (state === "catching_up") return ["catching up", "warn"];
+  return role ? [role, ROLE_LOOKS[role] ?? "warn"] : [state, "good"];
+}
+
+/** Say why a node's figures are old or missing. @param {string} name @param {boolean} isUnreachable */
+function lackOfStatus(name, isUnreachable) {
+  if (!live.statusOf(name)) return `${live.own} has no status from it.`;
+  const ago = format.ago(live.silentSince(name));
+  return isUnreachable ? `Last seen ${ago}. What follows is from then.` : `Its last status came ${ago}.`;
+}
 
 /** Return the facts about a node that catches up. @param {string} name @param {CatchUpStatus | null} catchUp */
 function progressOf(name, catchUp) {

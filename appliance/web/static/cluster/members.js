@@ -1,4 +1,4 @@
-// Who votes and who is a copy, as the page's node knows it.
+// Who votes, who is a copy, and the state of each member, as the page's node knows it.
 
 /** @import { ObservedStatus } from "#api" */
 /** @import { Live } from "../live.js" */
@@ -12,3 +12,9 @@ export function rolesOf(live) {
     copies: names(peers.filter((peer) => !peer.voter && !peer.promote)),
   };
 }
+
+/** Return the state that the page's node gives a member. @param {Live} live @param {string} name */
+export const stateOf = (live, name) => live.statusOf(live.own)?.member_states.find((member) => member.name === name);
+
+/** @param {Live} live */
+export const unreachableNames = (live) => live.names().filter((name) => stateOf(live, name)?.state === "unreachable");

@@ -1,22 +1,28 @@
 // What is wrong with the nodes, worst first, and whether readings are stored all the same.
 
-import { rolesOf } from "./members.js";
+import { headlineOf } from "./headlines.js";
+import { rolesOf, unreachableNames } from "./members.js";
 
 /** @import { ObservedStatus, Problem } from "#api" */
 /** @import { Live } from "../live.js" */
 
 /**
- * A problem of one or more nodes. A node of an earlier version sends only its text, so it may stop writes.
- * @typedef {Partial<Problem> & { text: string }} ShownProblem
+ * A problem as one or more nodes report it. A node of an earlier version sends only its text, so it may stop writes.
+ * @typedef {Partial<Problem> & { text: string, nodes: string[], reporters: string[] }} Report
  */
 
-/** @param {ShownProblem} problem */
+/**
+ * A sentence with the reports that give its details. Its other fields are those of the worst of them.
+ * @typedef {Partial<Problem> & { sentence: string, reports: Report[] }} ShownProblem
+ */
+
+/** @param {Partial<Problem>} problem */
 export const mayStopWrites = (problem) => problem.stops_writes !== false;
 
 // Worst first. A problem without a severity may stop writes, and "silent" is this page's own.
 const RANKS = ["outage", undefined, "silent", "critical", "warning", "hint"];
 
-/** @param {ShownProblem} problem */
+/** @param {Partial<Problem>} problem */
 const rankOf = ({ code, severity }) => RANKS.indexOf(code === "silent" ? code : severity);
 
 /** Return the newest status of each node that is heard. @param {Live} live */
@@ -33,40 +39,48 @@ export const leaderStatus = (live) =>
 export const areWritesStored = (live) => Boolean(leaderStatus(live)?.has_quorum) && !reported(live).some(mayStopWrites);
 
 /**
- * Return each problem once, worst first. A silent node is one, with all that the others say of it.
+ * Return each problem once, worst first. An unreachable node is one, with all that the others say of it.
  * @param {Live} live
  */
 export function problemsOf(live) {
-  const silent = live.names().filter((name) => live.isSilent(name));
-  const told = reported(live);
-  const comfort = areWritesStored(live) ? "; the others are a majority, and writes go on" : "";
-  /** @param {ShownProblem} problem */
-  const isOfSilentNode = (problem) => silent.includes(problem.node ?? "") && !problem.stops_writes;
-  /** @type {ShownProblem[]} */
-  const silences = silent.map((node) => {
-    const details = told.filter((each) => isOfSilentNode(each) && each.node === node).map((each) => ` (${each.text})`);
-    const text = `${node} is unreachable from ${live.own}${rolesOf(live).copies.includes(node) ? "" : comfort}${details.join("")}`;
-    return { code: "silent", node, stops_writes: false, text };
-  });
-  const others = told.filter((each) => !isOfSilentNode(each));
-  return [...silences, ...others].sort((a, b) => rankOf(a) - rankOf(b));
+  const unreachable = unreachableNames(live);
+  const comfort = areWritesStored(live) ? ", but the others are a majority, and writes go on" : "";
+  /** @param {string} node */
+  const absenceOf = (node) => `${node} is unreachable${rolesOf(live).copies.includes(node) ? "" : comfort}.`;
+  /** @type {Map<string, ShownProblem>} */
+  const shown = new Map();
+  for (const node of unreachable)
+    shown.set(absenceOf(node), { code: "silent", stops_writes: false, sentence: absenceOf(node), reports: [] });
+  for (const report of reported(live).sort((a, b) => rankOf(a) - rankOf(b))) {
+    const { code = "", node = "", nodes, subject = "", reporters } = report;
+    const isOfAbsentNode = unreachable.includes(node) && !report.stops_writes;
+    // A leader of 0.7.0 says so of a node that hangs, too.
+    if (isOfAbsentNode && code === "catching_up") continue;
+    const headline = isOfAbsentNode ? absenceOf(node) : headlineOf(code, nodes, subject);
+    const sentence = headline ?? `${reporters.join(", ")}: ${report.text}`;
+    const problem = shown.get(sentence) ?? { ...report, sentence, reports: [] };
+    if (headline) problem.reports.push(report);
+    shown.set(sentence, problem);
+  }
+  return [...shown.values()].sort((a, b) => rankOf(a) - rankOf(b));
 }
 
-/** @param {ObservedStatus} status @returns {ShownProblem[]} */
+/** @param {ObservedStatus} status @returns {(Partial<Problem> & { text: string })[]} */
 const problemsIn = (status) => status.problems ?? status.alarms.map((text) => ({ text }));
 
-/** Return the problems that the nodes report. Each text begins with the names of its reporters. @param {Live} live */
+/** Return the problems that the nodes report, each text once. @param {Live} live */
 function reported(live) {
-  /** @type {Map<string, { problem: ShownProblem, reporters: Set<string> }>} */
+  /** @type {Map<string, Report>} */
   const merged = new Map();
   for (const status of heardStatuses(live))
     for (const problem of problemsIn(status)) {
       const key = `${problem.code} ${problem.text}`;
-      const { reporters = new Set() } = merged.get(key) ?? {};
-      merged.set(key, { problem, reporters: reporters.add(status.name) });
+      const { nodes = [], reporters = [] } = merged.get(key) ?? {};
+      merged.set(key, {
+        ...problem,
+        nodes: [...new Set([...nodes, problem.node || status.name])],
+        reporters: [...new Set([...reporters, status.name])],
+      });
     }
-  return [...merged.values()].map(({ problem, reporters }) => ({
-    ...problem,
-    text: `${[...reporters].join(", ")}: ${problem.text}`,
-  }));
+  return [...merged.values()];
 }

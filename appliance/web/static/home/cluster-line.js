@@ -1,6 +1,6 @@
 // One sentence for the owner of the sensors: are my readings safe?
 
-import { rolesOf } from "../cluster/members.js";
+import { rolesOf, unreachableNames } from "../cluster/members.js";
 import { areWritesStored, mayStopWrites, problemsOf } from "../cluster/problems.js";
 import * as format from "../format.js";
 import { useLive } from "../live.js";
@@ -25,8 +25,9 @@ export function clusterLine(live) {
   if (live.isCutOff) return { text: "" };
   const own = live.statusOf(live.own);
   const names = live.names();
-  const silent = names.filter((name) => live.isSilent(name));
-  if (!own || (own.has_quorum && silent.length && live.isNew)) return { text: "Asking the nodes …" };
+  const silent = unreachableNames(live);
+  const isAsking = live.isNew && names.some((name) => live.isSilent(name));
+  if (!own || (own.has_quorum && isAsking)) return { text: "Asking the nodes …" };
   if (own.role === "quarantined") {
     const text = `${live.own} takes no part, and stores nothing. Tap to see what to do.`;
     return { text, look: "bad", link: "#/cluster" };
@@ -58,7 +59,7 @@ export function clusterLine(live) {
   // The line has its own words for the hints about nodes, and a device's tile shows the others.
   const [worst, ...others] = problems.filter(({ severity }) => severity !== "hint");
   if (worst) {
-    const count = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;
+    const count = others.length ? `${others.length + 1} problems: ${worst.sentence} …` : `1 problem: ${worst.sentence}`;
     // A silent node is always named. Beside it, only a problem that may stop writes is told.
     const isOneDisk = voters.length === 1 && names.length - silent.length === 1;
     const comfort = `Readings are still stored${isOneDisk ? `, on ${voters[0]} only` : ""}.`;

@@ -64,6 +64,10 @@ export class Moment {
     if (others.length && name !== live.own && others.every((each) => !linkUp(live, each, name, known_ms)))
       state.isAway = true;
     if (state.isAway) state.role = "";
+    // Its events wait behind the data that it fetches, or only the leader has a link to it.
+    const judged = live.statusAt(live.own, this.time)?.status.member_states?.find((member) => member.name === name);
+    if (state.isAway && name !== live.own && judged?.state === "catching_up")
+      return { ...state, role: "catching up", isAway: false };
     return state;
   }
 }
