@@ -66,6 +66,24 @@ def keep_toasts(page) -> None:
 
 
 @pytest.mark.long
+def test_only_a_member_that_its_node_calls_unreachable_can_be_removed(tour):
+    pretend = """(member) => {
+        window.parse ??= JSON.parse;
+        const added = { peers: { name: "far", voter: true }, member_states: { name: "far", ...member } };
+        const revive = (key, value) => (Object.hasOwn(added, key) ? [...value, added[key]] : value);
+        JSON.parse = (text) => window.parse(text, revive);
+    }"""
+    with tour.owner_page("#/cluster") as page:
+        far = page.locator("li.node", has_text="far")
+        page.evaluate(pretend, {"state": "unreachable"})
+        expect(far.get_by_role("button", name="Remove far")).to_be_visible()
+        progress = {"progressing": True, "percent": 47, "snapshot_bytes": None, "seconds_left": 240}
+        page.evaluate(pretend, {"state": "catching_up", "catch_up": progress})
+        expect(far).to_contain_text(re.compile("catching up.*47%"))
+        expect(far.get_by_role("button")).to_have_count(0)
+
+
+@pytest.mark.long
 def test_a_single_pi_has_no_red_problem_and_no_election_to_watch(tour):
     with tour.owner_page("#/cluster") as page:
         expect(page.locator(".alarms:not(.ring)")).to_contain_text(re.compile("No problems.*cluster of one"))

@@ -111,3 +111,13 @@ def test_a_node_that_announces_its_stop_is_shown_as_away_at_once(tmp_path: Path)
         said("node-3", 20_000, "leader", 5),
     ]
     assert seen(tmp_path, messages, 20_200)["roles"]["node-2"] == "away"
+
+
+def test_a_node_that_catches_up_is_not_away_for_lack_of_its_status(tmp_path: Path) -> None:
+    own = said("node-1", 20_000, "leader", 2)
+    own["status"]["member_states"] = [{"name": "node-3", "state": "catching_up"}]
+    assert seen(tmp_path, [own], 20_200)["roles"] == {
+        "node-1": "leader",
+        "node-2": "away",
+        "node-3": "catching up",
+    }
