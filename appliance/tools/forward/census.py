@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -29,6 +29,8 @@ _MARK: Final = struct.Struct("<Qqq")
 
 HOUR_ENTRY: Final = struct.Struct("<Qi")
 """What 0.7.0 and earlier keep in place of a mark: the digest, and the hour of the last reading that was sent."""
+
+_HOUR_MAX: Final = 2**31 - 1
 
 
 class Mark(NamedTuple):
@@ -116,6 +118,16 @@ def hours_of(census: bytes, now_ns: int) -> Iterator[bytes]:
     """Yield the entries that 0.7.0 keeps in place of a census."""
     for digest, last, _ in _MARK.iter_unpack(census):
         yield HOUR_ENTRY.pack(digest, min(last, now_ns) // HOUR_NS)
+
+
+def unknown_hours(census: bytes, keys: Iterable[SeriesKey]) -> Iterator[bytes]:
+    """Yield entries by which 0.7.0 sends these series and those of the census whole, whenever it goes by time.
+
+    It distrusts an hour of the far future, and keeps the later of two. A missing entry would not do, since the
+    readings of its `--from` would make one.
+    """
+    digests = {*map(_digest, keys), *(digest for digest, _, _ in _MARK.iter_unpack(census))}
+    return (HOUR_ENTRY.pack(digest, _HOUR_MAX) for digest in sorted(digests))
 
 
 def census_of_hours(content: bytes, now_ns: int) -> bytes:

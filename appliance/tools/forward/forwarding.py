@@ -221,8 +221,8 @@ class Forwarding:
         self._uncounted |= resumption.uncounted
         if is_restored:
             self._leave_log(listing)
-        if is_first or start_ns is not None or fallback or position.backfill:
-            self._saving.renew()
+        if is_first or is_restored or start_ns is not None or fallback or position.backfill:
+            self._saving.note_resumed()
         self._next_census = listing.log_index, census
 
     def _resumption(self, listing: Listing) -> Resumption:
@@ -253,7 +253,7 @@ class Forwarding:
     def _add_resumption(self, resumption: Resumption) -> None:
         self._unsent.backlog.update(resumption.spans)
         self._uncounted |= resumption.uncounted
-        self._saving.renew()
+        self._saving.note_resumed()
 
     def _follow_log(self) -> None:
         unsent = self._unsent

@@ -20,11 +20,14 @@ from msgspec import Struct, field
 from appliance import errors, limits
 from appliance.forwarding import KEY_PREFIX
 from appliance.tools.forward.backlog import Backlog, Span
-from appliance.tools.forward.census import HOUR_ENTRY, census_of_hours, hours_of
+from appliance.tools.forward.census import HOUR_ENTRY, census_of_hours, hours_of, unknown_hours
 from appliance.tools.forward.facts import Totals
 from appliance.tools.forward.keys import Keys, claim_name, find_name, stored_value
 
 _HOURS_BYTES_PER_KEY: Final = limits.VALUE_BYTES_MAX // HOUR_ENTRY.size * HOUR_ENTRY.size
+
+FIRST_INDEX: Final = 1
+"""The log's first entry has no readings. A watch after 0 would begin at whichever entry is the oldest, without an error."""
 
 _PART_NAME: Final = re.compile("[0-9a-f]{16}")
 
@@ -56,9 +59,10 @@ class Stored(Struct, frozen=True):
 
 
 class _Parts(Struct, frozen=True):
-    """The names of the keys that hold each large value."""
+    """The position's log index, and the names of the keys that hold each large value."""
 
     version: Literal[1]
+    after_index: int
     backlog: tuple[str, ...]
     fallback: tuple[str, ...]
     census: tuple[str, ...]
@@ -66,7 +70,7 @@ class _Parts(Struct, frozen=True):
 
 
 class _Head(Struct, frozen=True, omit_defaults=True):
-    """The key `forward/NAME`. 0.7.0 ignores `parts`, and drops it when it stores a position of its own."""
+    """The key `forward/NAME`. All but `parts` is for 0.7.0, which drops that when it stores a position of its own."""
 
     cluster_id: str
     after_index: int
@@ -98,9 +102,12 @@ class PositionStore:
 
         self._parts: set[str] = set()
         self._hours: dict[str, bytes] = {}
-        self._saved: tuple[Stored, _Head] | None = None
+        self._saved: tuple[Stored, _Parts] | None = None
         self.backlog_bytes = 0
         """The size of the backlog that was last stored or loaded."""
+
+        self.replay_index = FIRST_INDEX
+        """The index after which the log has, or once had, all readings of the backlog."""
 
     def load(self) -> Stored | None:
         """Fetch what any version has stored. Deleting the key `forward/NAME` starts anew."""
@@ -113,6 +120,7 @@ class PositionStore:
         if content is None:
             return None
         head = _decode_head(self._key, content)
+        self.replay_index = head.after_index
         named = head.parts
         if named and all(
             name in parts and _name_of(parts[name]) == name
@@ -123,10 +131,12 @@ class PositionStore:
                 for names in (named.backlog, named.fallback, named.census)
             )
             self.backlog_bytes = len(backlog)
-            place = head.cluster_id, head.after_index
+            place = head.cluster_id, named.after_index
             fallback = Position(*place, decode_backlog(unconfirmed)) if unconfirmed else None
             return Stored(Position(*place, decode_backlog(backlog), fallback=fallback), census, named.totals)
-        # If a part was deleted, the fields for 0.7.0 still cover all that is unsent.
+        if named and head.settled:
+            # A part was deleted. The fields for 0.7.0 still cover all that is unsent.
+            head = head.settled
         hours = b"".join(value[: len(value) - len(value) % HOUR_ENTRY.size] for value in self._hours.values())
         return Stored(_position_of(head), census_of_hours(hours, time.time_ns()))
 
@@ -145,30 +155,32 @@ class PositionStore:
         position = stored.position
         assert position.backfill is None
         before, old = self._saved or (None, None)
-        if before and old and old.parts and before.position.backlog is position.backlog:
-            backlog, start_ns = old.parts.backlog, old.start_ns
+        has_same_backlog = before is not None and before.position.backlog is position.backlog
+        has_same_census = before is not None and before.census == stored.census
+        if old and has_same_backlog:
+            backlog = old.backlog
         else:
             content = encode_backlog(position.backlog)
             self.backlog_bytes = len(content)
-            backlog, start_ns = self._put_parts(content), _first_time(position.backlog)
+            backlog = self._put_parts(content)
         unconfirmed = position.fallback.backlog if position.fallback else Backlog()
         fallback = self._put_parts(encode_backlog(unconfirmed))
-        parts = _Parts(1, backlog, fallback, self._put_parts(stored.census), stored.totals)
+        parts = _Parts(
+            1, position.after_index, backlog, fallback, self._put_parts(stored.census), stored.totals
+        )
 
-        # 0.7.0 knows no backlog. It is told to send all sensors again from the backlog's first time.
-        place = position.cluster_id, position.after_index
-        settled = None
-        if (unconfirmed_ns := _first_time(unconfirmed)) is not None:
-            settled = _Head(*place, "", unconfirmed_ns if start_ns is None else min(start_ns, unconfirmed_ns))
-        head = _Head(*place, None if start_ns is None else "", start_ns, settled, parts)
-        if position.backlog:
-            # In a restored cluster it would go by these hours alone, and skip the backlog.
-            self._put_hours(b"")
-        self._swap(msgspec.json.encode(head))
-        self._saved = stored, head
-        if not position.backlog and (
-            before is None or before.position.backlog or before.census != stored.census
-        ):
+        # 0.7.0 knows no backlog. DESIGN.md explains what it makes of these fields.
+        index = self.replay_index if position.backlog else position.after_index
+        start_ns = min(
+            (spans[0].first for unsent in (position.backlog, unconfirmed) for _, spans in unsent.items()),
+            default=None,
+        )
+        settled = None if start_ns is None else _Head(position.cluster_id, position.after_index, "", start_ns)
+        if position.backlog and not (has_same_backlog and has_same_census):
+            self._put_hours(b"".join(unknown_hours(stored.census, position.backlog.series())))
+        self._swap(msgspec.json.encode(_Head(position.cluster_id, index, settled=settled, parts=parts)))
+        self._saved, self.replay_index = (stored, parts), index
+        if not position.backlog and (before is None or before.position.backlog or not has_same_census):
             self._put_hours(b"".join(hours_of(stored.census, time.time_ns())))
         for name in self._parts - {*parts.backlog, *parts.fallback, *parts.census}:
             self._parts.remove(name)
@@ -263,10 +275,6 @@ def _position_of(head: _Head) -> Position:
     backfill = None if head.sensor is None else Backfill(head.sensor, head.start_ns)
     fallback = _position_of(head.settled) if head.settled else None
     return Position(head.cluster_id, head.after_index, backfill=backfill, fallback=fallback)
-
-
-def _first_time(backlog: Backlog) -> int | None:
-    return min((spans[0].first for _, spans in backlog.items()), default=None)
 
 
 def _cut(content: bytes, size: int) -> list[bytes]:

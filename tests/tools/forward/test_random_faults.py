@@ -11,6 +11,7 @@ import pytest
 from appliance import errors
 from appliance.tools.forward import backlog_reader, pacing
 from tests.tools.forward.model import BEGIN_NS, FLUSH_S, SECOND, Killed, World
+from tests.tools.forward.test_position import digest
 
 pytestmark = pytest.mark.slow
 
@@ -24,6 +25,8 @@ class Story:
     def __init__(self, seed):
         self.random = Random(seed)
         self.world = World(syncs_first=seed % 3 == 0)
+        # As in a real cluster, the first entry has no readings.
+        self.world.cluster.write({})
         self.value = 0
         self.has_trims = seed % 2 == 0
         self.indexes = {}
@@ -140,8 +143,9 @@ class Story:
                 if index <= position.after_index:
                     assert any(span.first <= time <= span.last for span in position.backlog.spans(key))
                     # This is all that 0.7.0 reads.
-                    assert (head["sensor"], world.cluster.list("forward/big/times/")) == ("", {})
-                    assert head["start_ns"] <= time
+                    assert head["settled"]["start_ns"] <= time
+                    assert head["after_index"] < index
+                    assert digest(key) + b"\xff\xff\xff\x7f" in world.cluster.keys["forward/big/times/0"][0]
         if world.forwarding:
             held = world.forwarding.undelivered()
             for key, time, index in unsent:
