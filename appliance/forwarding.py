@@ -1,17 +1,17 @@
-"""A receiver's status and the causes of failures, which a node shares with the processes that forward its readings."""
+"""What a node and the processes that forward its readings tell each other about a receiver."""
 
 from __future__ import annotations
 
 from enum import Enum
 from typing import Final
 
-from google.protobuf.message import Message
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.times.nanoseconds import TIME_MAX
+from raftberry.v1 import forward_report_pb2
 
 KEY_PREFIX: Final = "forward/"
 """A `forward` that runs by hand keeps its position in the key with this prefix and its name, and in those below."""
@@ -45,7 +45,10 @@ class Cause(Enum):
 
 
 class ForwardStatus(Struct, frozen=True):
-    """proto/raftberry/v1/forward_report.proto explains the fields. None of them holds a text of the receiver."""
+    """How the forwarding to one receiver is doing. forward_report.proto explains the fields.
+
+    None of them holds a secret or a text of the receiver, so all may be stored and shown.
+    """
 
     waiting_count: int = 0
     waiting_since_unix_nano: int = 0
@@ -63,8 +66,8 @@ class ForwardStatus(Struct, frozen=True):
     refusal_status_code: int = 0
 
     @classmethod
-    def of(cls, message: Message) -> ForwardStatus:
-        """Return the status of a stored message, or of that of the API. Raises InvalidArgument."""
+    def of(cls, message: forward_report_pb2.ForwardStatus) -> ForwardStatus:
+        """Return the status of a message. Raises InvalidArgument."""
         fields = {name: getattr(message, name) for name in cls.__struct_fields__}
         fields["refused_series"] = tuple(fields["refused_series"])
         status = cls(**fields)
@@ -78,12 +81,26 @@ class ForwardStatus(Struct, frozen=True):
             raise InvalidArgument("status", "its cause or its names of series are too long, or no text")
         return status
 
+    def message(self) -> forward_report_pb2.ForwardStatus:
+        return forward_report_pb2.ForwardStatus(**asdict(self))
+
     def shifted(self, offset_ns: int) -> ForwardStatus:
         """Return the status with its times on a clock that is `offset_ns` ahead."""
         times = {name: time for name, time in asdict(self).items() if name.endswith("_unix_nano") and time}
         return replace(
             self, **{name: min(max(time + offset_ns, 1), TIME_MAX) for name, time in times.items()}
         )
+
+
+class Undelivered(Struct, frozen=True):
+    """The times from which the readings of the log up to `index` may not have reached a receiver's disk."""
+
+    index: int
+    common_ns: int
+    """The time that holds for every series, or TIME_MAX."""
+
+    series_ns: dict[tuple[str, str], int]
+    """The times of single series, by sensor and metric. The earlier of a series' two times counts."""
 
 
 def failure_text(status: ForwardStatus) -> str:

@@ -29,7 +29,7 @@ from raftberry.internal.v1 import (
     spool_pb2,
     usage_pb2,
 )
-from raftberry.v1 import join_pb2
+from raftberry.v1 import forward_report_pb2, join_pb2
 
 PATH: Final = Path(__file__).resolve().parent / "data" / "messages.txt"
 
@@ -47,8 +47,9 @@ FILES: Final = (
     spool_pb2.DESCRIPTOR,
     usage_pb2.DESCRIPTOR,
     join_pb2.DESCRIPTOR,
+    forward_report_pb2.DESCRIPTOR,
 )
-"""The files whose messages must stay compatible. JoinResponse is stored on disk, and joins span versions."""
+"""The files whose messages must stay compatible. JoinResponse and ForwardStatus are stored on disk."""
 
 TYPES: Final = {
     descriptor.full_name: descriptor for file in FILES for descriptor in file.message_types_by_name.values()

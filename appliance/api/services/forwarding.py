@@ -11,8 +11,6 @@ import ssl
 from hashlib import blake2b
 from urllib.parse import urlsplit
 
-from msgspec.structs import asdict
-
 from appliance.alarms.notify.sender import are_on_one_machine
 from appliance.api import validate
 from appliance.api.access import present_caller
@@ -151,6 +149,6 @@ def _receiver_message(
             interval_nano=receiver.interval_nano,
         ),
         has_ca=bool(receiver.ca),
-        status=forward_report_pb2.ForwardStatus(**asdict(status)) if status else None,
+        status=status.message() if status else None,
         last_error=failure_text(status) if status else "",
     )

@@ -18,7 +18,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.time_options import TimeType
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.forward.forwarder import Forwarder, Settings
-from appliance.tools.forward.forwarding import INTERVAL_S
+from appliance.tools.forward.forwarding import INTERVAL_S, Options
 from appliance.tools.forward.keys import ClusterKeys
 from appliance.tools.forward.leader_check import LeaderDuty, OffDuty
 from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
@@ -124,7 +124,7 @@ def forward(
         receiver = parse_receiver(url, os.environ, receiver_ca)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="URL") from error
-    settings = Settings(receiver, Selection(sensor, metric), tags, as_written, interval / SECOND_NS)
+    settings = Settings(receiver, Selection(sensor, metric), tags, as_written)
     duty = LeaderDuty(connection, connection.endpoints[0], say=note)
     while True:
         if while_leading:
@@ -133,14 +133,14 @@ def forward(
             forwarder = Forwarder(
                 connection,
                 settings,
+                Options(start_ns, interval / SECOND_NS, is_once=once),
                 ClusterKeys(connection),
                 name=name,
                 say=note,
-                start_ns=start_ns,
                 check_duty=duty.check if while_leading else _no_check,
             )
             with _stopping_at_signals(forwarder), reporting_status(connection, forwarder):
-                forwarder.run(is_once=once)
+                forwarder.run()
         except OffDuty:
             start_ns = None
         except errors.RaftberryError as error:

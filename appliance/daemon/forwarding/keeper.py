@@ -57,7 +57,7 @@ class _Duty(Struct, frozen=True):
 
 class ForwardingKeeper:
     def __init__(self, core: NodeCore, node: Node, endpoint: str) -> None:
-        """endpoint: this node's local socket, from which the process reads."""
+        """Prepare to run a process that reads from `endpoint`, this node's local socket."""
         self._core = core
         self._node = node
         self._endpoint = endpoint

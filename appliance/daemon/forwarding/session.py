@@ -15,7 +15,7 @@ from typing import Final
 from appliance.daemon.forwarding.statuses import StatusKeeper
 from appliance.errors import ConditionFailed, Overloaded, RaftberryError
 from appliance.node.runtime import Node
-from appliance.replication.retention.forward_hold import ForwardHold, Undelivered
+from appliance.replication.retention.forward_hold import ForwardHold
 from appliance.state import OperationResult
 from appliance.state.settings.forwarding import StoredReceiver, store_progress
 from appliance.times.nanoseconds import SECOND_NS
@@ -79,8 +79,7 @@ class Session:
             case Report():
                 self._statuses.note(receiver.name, message.status, message.now_ns)
             case Hold():
-                series_ns = {(sensor, metric): first_ns for sensor, metric, first_ns in message.series_ns}
-                self._hold.report(receiver, Undelivered(message.index, message.common_ns, series_ns))
+                self._hold.report(receiver, message.undelivered)
             case Down():
                 self._statuses.note_down(receiver.name)
             case Note():

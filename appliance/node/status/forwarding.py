@@ -91,7 +91,7 @@ class ForwardReports:
 
 
 def _stalled_text(who: str, status: ForwardStatus, now_ns: int, collects_ns: int) -> str:
-    """collects_ns: for how long readings may wait for their request while nothing fails."""
+    """Describe a stall, if there is one. While nothing fails, readings may wait `collects_ns` longer."""
     if not status.waiting_since_unix_nano:
         return ""
     since_ns = max(status.waiting_since_unix_nano, status.last_success_unix_nano)

@@ -9,11 +9,7 @@ process counts what is dropped then. Leader; loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from msgspec import Struct
-
-from appliance.forwarding import START_SUFFIX
+from appliance.forwarding import START_SUFFIX, Undelivered
 from appliance.replication.parts import NodeParts
 from appliance.replication.retention.space_forecast import BEGINS, SpaceForecast
 from appliance.replication.space.share import store_bytes_max
@@ -25,23 +21,13 @@ from appliance.tsdb.series.row import Series
 from raftberry.internal.v1 import peer_pb2
 
 
-class Undelivered(Struct, frozen=True):
-    """The times from which the readings of the entries up to `index` may not have reached a receiver's disk."""
-
-    index: int
-    common_ns: int
-    """It holds for every series. TIME_MAX: none."""
-
-    series_ns: Mapping[tuple[str, str], int]
-
-
 class ForwardHold:
     def __init__(self, node: NodeParts, housekeeping: Housekeeping, forecast: SpaceForecast) -> None:
         self._node = node
         self._housekeeping = housekeeping
         self._forecast = forecast
         self._reports: dict[int, Undelivered] = {}
-        """By the id of the position."""
+        """The last report of each receiver, by the id of its position."""
 
         self.has_kept = False
         """Whether a drop has been held back since the last release."""

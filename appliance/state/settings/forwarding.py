@@ -3,7 +3,7 @@
     key            value, after the format byte 1
     f NAME         StoredReceiver
     g ID SUFFIX    a record of a position: the index of its last change <u64>, and its value. ID is a <u64> too
-    r NAME         StoredForwardStatus
+    r NAME         raftberry.v1.ForwardStatus
 
 A position has the records that a `forward` keeps in keys. Here no token can reach them.
 
@@ -37,7 +37,8 @@ from appliance.state.keys import KeyTable
 from appliance.state.record_format import FORMAT, record_of
 from raftberry.internal.v1 import forwarding_pb2
 from raftberry.internal.v1.command_pb2 import Operation
-from raftberry.internal.v1.forwarding_pb2 import ChangeForwarding, PositionChange, StoredForwardStatus
+from raftberry.internal.v1.forwarding_pb2 import ChangeForwarding, PositionChange
+from raftberry.v1 import forward_report_pb2
 
 _RECEIVER: Final = b"f"
 POSITION_KIND: Final = b"g"
@@ -104,7 +105,7 @@ class PositionRecord(NamedTuple):
 
 
 class ForwardingTable:
-    """Other modules only read `receivers` and `statuses`, both by the receiver's name."""
+    """The receivers, their positions and their statuses. Other modules may read `receivers` and `statuses` by name."""
 
     def __init__(self, record_set: RecordSet) -> None:
         self._record_set = record_set
@@ -209,8 +210,7 @@ class ForwardingTable:
             self._change_position(progress.position_id, progress.change, entry.index)
         if status is not None:
             self.statuses[receiver.name] = status
-            message = StoredForwardStatus(**asdict(status))
-            self._record_set.put(_STATUS + receiver.name.encode(), record_of(message))
+            self._record_set.put(_STATUS + receiver.name.encode(), record_of(status.message()))
 
     def _change_position(self, position_id: int, change: PositionChange, index: int) -> None:
         suffix = change.suffix
@@ -252,7 +252,9 @@ class ForwardingTable:
             receiver = StoredReceiver.of(forwarding_pb2.StoredReceiver.FromString(content))
             self.receivers[receiver.name] = receiver
         elif kind == _STATUS:
-            self.statuses[rest.decode()] = ForwardStatus.of(StoredForwardStatus.FromString(content))
+            self.statuses[rest.decode()] = ForwardStatus.of(
+                forward_report_pb2.ForwardStatus.FromString(content)
+            )
         elif min(len(rest), len(content)) < _NUMBER_BYTES:
             raise InvalidArgument("position", "its record is too short")
         else:
@@ -293,7 +295,7 @@ def store_progress(
         position_id=receiver.position_id,
         term=term,
         change=change,
-        status=None if status is None else StoredForwardStatus(**asdict(status)),
+        status=None if status is None else status.message(),
     )
     return Operation(change_forwarding=ChangeForwarding(progress=progress))
 

@@ -12,7 +12,7 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from appliance.forwarding import ForwardStatus
+from appliance.forwarding import ForwardStatus, Undelivered
 
 LENGTH: Final = struct.Struct("<I")
 
@@ -25,7 +25,7 @@ class Start(Struct, frozen=True, tag=True):
 
     endpoint: str
     receivers: list[bytes]
-    """Each is a StoredReceiver of forwarding.proto."""
+    """The receivers, each as a serialised StoredReceiver of forwarding.proto."""
 
     allows_loopback: bool
 
@@ -66,12 +66,10 @@ class Report(Struct, frozen=True, tag=True):
 
 
 class Hold(Struct, frozen=True, tag=True):
-    """What a receiver may lack. replication/retention/forward_hold.py explains the fields."""
+    """Says which readings retention must keep for a receiver."""
 
     name: str
-    index: int
-    common_ns: int
-    series_ns: list[tuple[str, str, int]]
+    undelivered: Undelivered
 
 
 class Down(Struct, frozen=True, tag=True):

@@ -38,7 +38,7 @@ _ERRORS: Final = {
 
 
 class NodeLink:
-    """Any thread may send. One thread receives, and hands each answer to the thread of its receiver."""
+    """The link to the node. Any thread may send. One receives, and hands each answer to its receiver's thread."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -47,7 +47,7 @@ class NodeLink:
         self._answers: dict[str, SimpleQueue[Answer]] = {}
 
     def read_start(self) -> Start:
-        """Raises EOFError."""
+        """Wait for the first message. Raises EOFError."""
         start = self._receive()
         assert isinstance(start, Start)
         return start

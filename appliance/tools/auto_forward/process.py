@@ -20,16 +20,16 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from appliance import errors
-from appliance.forwarding import ForwardStatus
+from appliance.forwarding import ForwardStatus, Undelivered
 from appliance.host.memory import bound_memory
-from appliance.times.nanoseconds import TIME_MAX
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.retry_delay import RetryDelay
 from appliance.tools.auto_forward.messages import HOLD_EVERY_S, Down, Hold, Note, Report, Start
 from appliance.tools.auto_forward.node_link import POSITION_NAME, NodeLink, PrivateKeys
 from appliance.tools.auto_forward.settings import CheckedConnector, settings_of
-from appliance.tools.forward.facts import Undelivered
 from appliance.tools.forward.forwarder import Forwarder
-from appliance.tools.forward.status_reports import status_of
+from appliance.tools.forward.forwarding import INTERVAL_S, Options
+from appliance.tools.forward.unsent import MEMORY_BYTES
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from raftberry_grpc.connection import Connection
 
@@ -43,9 +43,6 @@ RETRY_S_MAX: Final = 300.0
 
 HELD_SERIES_MAX: Final = 1_000
 """The series that a hold names, those that have waited longest. The node decodes the list on its event loop."""
-
-MEMORY_BYTES: Final = 8 << 20
-"""The new readings that wait in memory for all receivers together."""
 
 NICENESS: Final = 10
 
@@ -83,16 +80,20 @@ class _Sender:
     def _forward(self) -> None:
         settings = settings_of(self._stored)
         keys = PrivateKeys(self._link, self._name, settings.destination)
+        options = Options(
+            start_ns=keys.start_ns,
+            interval_s=self._stored.interval_nano / SECOND_NS or INTERVAL_S,
+            is_unattended=True,
+            memory_bytes=MEMORY_BYTES // len(self._start.receivers),
+        )
         with Connection([self._start.endpoint], user_agent="auto-forward") as connection:
             self._forwarder = Forwarder(
                 connection,
                 settings,
+                options,
                 keys,
                 name=POSITION_NAME,
                 say=self._say,
-                start_ns=keys.start_ns,
-                is_unattended=True,
-                memory_bytes=MEMORY_BYTES // len(self._start.receivers),
                 connect=CheckedConnector(settings.receiver, allows_loopback=self._start.allows_loopback),
             )
             self._forwarder.run()
@@ -103,30 +104,30 @@ class _Sender:
     def report(self) -> None:
         """Send the status if it has changed, and the hold if that is due."""
         now_s = time.monotonic()
-        forwarder = self._forwarder
+        forwarding = self._forwarder.forwarding if self._forwarder else None
         is_hold_due = now_s >= self._next_hold_s
-        if forwarder is None or not forwarder.has_started:
+        if forwarding is None:
             self._status = None
             if is_hold_due and now_s >= self._running_s + DOWN_AFTER_S:
                 self._next_hold_s = now_s + HOLD_EVERY_S
                 self._link.send(Down(self._name))
             return
         self._running_s = now_s
-        if (status := status_of(forwarder.facts)) != self._status:
+        if (status := forwarding.status) != self._status:
             self._status = status
             self._link.send(Report(self._name, status, time.time_ns()))
-        if is_hold_due and (undelivered := forwarder.undelivered()):
+        if is_hold_due:
             self._next_hold_s = now_s + HOLD_EVERY_S
-            self._link.send(hold_of(self._name, undelivered))
+            self._link.send(Hold(self._name, bounded(forwarding.undelivered())))
 
 
-def hold_of(name: str, undelivered: Undelivered) -> Hold:
-    """Return the hold of a receiver. The series that it has no room to name share the earliest of their times."""
-    oldest = heapq.nsmallest(HELD_SERIES_MAX + 1, undelivered.first_ns.items(), key=itemgetter(1))
-    common_ns = TIME_MAX if undelivered.floor_ns is None else undelivered.floor_ns
+def bounded(undelivered: Undelivered) -> Undelivered:
+    """Name only the series that have waited longest. The others share the earliest of their times."""
+    oldest = heapq.nsmallest(HELD_SERIES_MAX + 1, undelivered.series_ns.items(), key=itemgetter(1))
+    common_ns = undelivered.common_ns
     if len(oldest) > HELD_SERIES_MAX:
         common_ns = min(common_ns, oldest.pop()[1])
-    return Hold(name, undelivered.index, common_ns, [(*names, first_ns) for names, first_ns in oldest])
+    return Undelivered(undelivered.index, common_ns, dict(oldest))
 
 
 def run_process(connection: socket.socket) -> NoReturn:

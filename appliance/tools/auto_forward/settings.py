@@ -7,24 +7,20 @@ import time
 
 from appliance.alarms.notify.connections import AddressRefused, NotSent, connect, resolve
 from appliance.forwarding import Cause
-from appliance.times.nanoseconds import SECOND_NS
-from appliance.tools.forward.facts import Failure
 from appliance.tools.forward.forwarder import Settings
-from appliance.tools.forward.forwarding import INTERVAL_S
-from appliance.tools.forward.receiver import NotTaken, Receiver, parse_receiver
+from appliance.tools.forward.receiver import Failure, NotTaken, Receiver, parse_receiver
 from appliance.tools.forward.source import Selection
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 
 
 def settings_of(stored: StoredReceiver) -> Settings:
-    """Raises ValueError for a URL that is none. Its text may hold the URL."""
+    """Return a receiver's settings. Raises ValueError for a URL that is none, with a text that may hold the URL."""
     secrets = {"INFLUX_TOKEN": stored.token, "INFLUX_PASSWORD": stored.password}
     return Settings(
         parse_receiver(stored.url, secrets, stored.ca or None),
         selection=Selection(stored.sensor, stored.metric),
         tags={name: value for name, _, value in (tag.partition("=") for tag in stored.tags)},
         as_written=stored.as_written,
-        interval_s=stored.interval_nano / SECOND_NS or INTERVAL_S,
     )
 
 
@@ -38,7 +34,7 @@ class CheckedConnector:
         """Why an address was last refused, in words."""
 
     def __call__(self, host: str, port: int, timeout_s: float) -> socket.socket:
-        """Raises NotTaken and OSError."""
+        """Connect to the first allowed address of `host`. Raises NotTaken and OSError."""
         try:
             connection = connect(
                 resolve,

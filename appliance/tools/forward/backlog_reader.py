@@ -55,7 +55,7 @@ class BacklogReader:
         on_loss: Callable[[SeriesKey, int], None],
         monotonic: Callable[[], float],
     ) -> None:
-        """`on_loss` gets the number of readings of a series that have left the store while they waited."""
+        """Begin to read. `on_loss` gets the number of a series' readings that left the store while they waited."""
         self._source = source
         self._backlog = backlog
         self._is_ready = is_ready

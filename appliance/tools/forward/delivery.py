@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from appliance.forwarding import Cause
 from appliance.tools.forward.backlog import SeriesKey
-from appliance.tools.forward.facts import Failure
 from appliance.tools.forward.receiver import (
+    Failure,
     NotTaken,
     PartlyRefused,
     ReceiverConnection,
@@ -107,7 +107,7 @@ class _Attempt:
         self._outcome = outcome
         self._refused_requests = 0
         self._break_count: int | None = None
-        """The receiver's, when it first took lines of this attempt."""
+        """The receiver's count of breaks when it first took lines of this attempt."""
 
     def run(self) -> None:
         self._send_series(list(self._lines))

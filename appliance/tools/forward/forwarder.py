@@ -15,8 +15,7 @@ from msgspec import Struct
 from appliance import errors
 from appliance.tools.calls.texts import require_text
 from appliance.tools.forward.delivery import Lines, Outcome, deliver
-from appliance.tools.forward.facts import Facts, Undelivered
-from appliance.tools.forward.forwarding import INTERVAL_S, Forwarding, Options
+from appliance.tools.forward.forwarding import Forwarding, Options
 from appliance.tools.forward.keys import Keys
 from appliance.tools.forward.leader_check import OffDuty
 from appliance.tools.forward.lines import Dialect, DialectUnknown, LineFormat
@@ -26,7 +25,6 @@ from appliance.tools.forward.position import PositionStore
 from appliance.tools.forward.receiver import Connect, Receiver, ReceiverConnection
 from appliance.tools.forward.reporting import Reporter
 from appliance.tools.forward.source import Selection, Source
-from appliance.tools.forward.unsent import MEMORY_BYTES
 from appliance.tools.forward.untagged import settle_untagged
 from appliance.tools.forward.written_lines import WrittenLineFormat
 from appliance.tools.forward.written_origins import WrittenOrigins
@@ -41,7 +39,6 @@ class Settings(Struct, frozen=True):
     selection: Selection = Selection()
     tags: dict[str, str] = {}
     as_written: bool = False
-    interval_s: float = INTERVAL_S
 
     @property
     def default_name(self) -> str:
@@ -65,76 +62,54 @@ class Forwarder:
         self,
         connection: Connection,
         settings: Settings,
+        options: Options,
         keys: Keys,
         *,
         name: str | None = None,
         say: Callable[[str], None],
-        start_ns: int | None = None,
-        is_unattended: bool = False,
-        memory_bytes: int = MEMORY_BYTES,
         connect: Connect | None = None,
         check_duty: Callable[[], None] = lambda: None,
     ) -> None:
-        """With `start_ns`, all from that time on is sent again. `check_duty` may raise OffDuty.
-
-        With `is_unattended`, no answer of the receiver ends the run, and `say` gets none of its words.
-        """
+        """Prepare a run, which `check_duty` may end by raising OffDuty."""
         self._connection = connection
         self._settings = settings
         self._keys = keys
-        self._name = name or settings.default_name
-        self.position_name = self._name
-        """The name of its position, once `has_started`. It has a suffix if the name belongs to another destination."""
+        self.position_name = name or settings.default_name
+        """The name of its position, once that is loaded. It has a suffix if the name belongs to another destination."""
 
         self._say = say
-        self._start_ns = start_ns
-        self._is_unattended = is_unattended
-        self._memory_bytes = memory_bytes
+        self._options = options
         self._receiver = ReceiverConnection(settings.receiver, connect)
         self._check_duty = check_duty
         self._is_stopped = threading.Event()
-        self._forwarding: Forwarding | None = None
         self._sender: threading.Thread | None = None
-
-    @property
-    def has_started(self) -> bool:
-        return self._forwarding is not None
-
-    @property
-    def facts(self) -> Facts:
-        return self._forwarding.facts if self._forwarding else Facts()
-
-    def undelivered(self) -> Undelivered | None:
-        """Return what may not be on the receiver's disk, or None until the position is loaded."""
-        return self._forwarding.undelivered() if self._forwarding else None
+        self.forwarding: Forwarding | None = None
+        """The running loop, once the position is loaded."""
 
     def stop(self) -> None:
         """Let `run` store the position and return."""
         self._is_stopped.set()
 
-    def run(self, *, is_once: bool = False) -> None:
-        """Forward until stopped, and wait out the cluster's outages after the start.
-
-        With `is_once`, end when all is sent that was committed at the start, or at an outage of the cluster.
-        """
+    def run(self) -> None:
+        """Forward until done or stopped. A lasting run waits out the cluster's outages after its start."""
         try:
-            with suppress(_Stopped), closing(self._build(is_once=is_once)) as forwarding:
-                self._forwarding = forwarding
-                self._repeat_steps(forwarding, is_once=is_once)
+            with suppress(_Stopped), closing(self._build()) as forwarding:
+                self.forwarding = forwarding
+                self._repeat_steps(forwarding)
                 forwarding.finish()
         finally:
             # A request that is under way may take a minute, and owns the connection meanwhile.
             if self._sender is None or not self._sender.is_alive():
                 self._receiver.close()
 
-    def _repeat_steps(self, forwarding: Forwarding, *, is_once: bool) -> None:
+    def _repeat_steps(self, forwarding: Forwarding) -> None:
         try:
             while not forwarding.is_done():
                 self._check()
                 try:
                     forwarding.step()
                 except errors.RaftberryError as error:
-                    if is_once or not is_outage(error):
+                    if self._options.is_once or not is_outage(error):
                         raise
                     wait_for_cluster(self._connection, error, say=self._say, check_duty=self._check)
         except (OffDuty, errors.ConditionFailed):
@@ -150,24 +125,21 @@ class Forwarder:
             raise _Stopped
         self._check_duty()
 
-    def _build(self, *, is_once: bool) -> Forwarding:
-        settings, say = self._settings, self._say
+    def _build(self) -> Forwarding:
+        settings, options, say = self._settings, self._options, self._say
         if settings.as_written:
             require_text(self._connection, "--as-written", say=say)
-        store = PositionStore(self._keys, self._name, settings.destination, say=say)
+        store = PositionStore(self._keys, self.position_name, settings.destination, say=say)
         self.position_name = store.name
         line_format = self._line_format(store)
         # The position of auto-forward has no name that its owner knows.
-        say(f"forwarding to {settings.receiver}" + ("" if self._is_unattended else f" as {store.name}"))
+        say(f"forwarding to {settings.receiver}" + ("" if options.is_unattended else f" as {store.name}"))
         reporter = Reporter(
             str(settings.receiver),
             say=say,
-            quotes_receiver=not self._is_unattended,
+            quotes_receiver=not options.is_unattended,
             monotonic=time.monotonic,
             time_ns=time.time_ns,
-        )
-        options = Options(
-            self._start_ns, settings.interval_s, is_once, self._is_unattended, self._memory_bytes
         )
         source = Source(self._connection, settings.selection, with_text=line_format.with_text)
         return Forwarding(

@@ -16,12 +16,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance import errors
+from appliance.forwarding import ForwardStatus, Undelivered
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
 from appliance.tools.forward.backlog_reader import BacklogReader
 from appliance.tools.forward.census import lacks_counts, last_time, take_census
 from appliance.tools.forward.delivery import Lines, Outcome
-from appliance.tools.forward.facts import Facts, Undelivered
 from appliance.tools.forward.lines import DialectUnknown, LineFormat
 from appliance.tools.forward.log_tail import LogTail
 from appliance.tools.forward.pacing import REQUEST_S_MAX, LinkPace, SeriesPace
@@ -56,14 +56,14 @@ class Options(Struct, frozen=True):
     """How one run goes about its work."""
 
     start_ns: int | None = None
-    """Send all from this time on again."""
+    """The time from which all is sent again."""
 
     interval_s: float = INTERVAL_S
     is_once: bool = False
-    """End when all is sent that was committed at the start."""
+    """Whether the run ends when all is sent that was committed at its start, or at an outage of the cluster."""
 
     is_unattended: bool = False
-    """Go on also if the receiver refuses every request from the start."""
+    """Whether it runs for a node. No answer of the receiver then ends it, and no message has the receiver's words."""
 
     memory_bytes: int = MEMORY_BYTES
 
@@ -140,9 +140,9 @@ class Forwarding:
         self._fallback = position.fallback if options.is_once else None
         self._resume(position, listing, is_first=stored is None)
         self._is_catching_up = bool(backlog) or stored is None
-        self.facts = Facts()
+        self.status = ForwardStatus()
         self.undelivered: Callable[[], Undelivered] = self._unsent.undelivered()
-        """Any thread may call this, and read `facts`."""
+        """What retention must keep. Any thread may call this, and read `status`."""
 
         self._publish()
 
@@ -523,19 +523,18 @@ class Forwarding:
     def _save(self, position: Position) -> None:
         self._saving.save(Stored(position, self._census, copy(self._reporter.totals)), self._monotonic())
 
-    def _note_waiting(self) -> int | None:
-        """Record and return since when readings wait."""
+    def _note_waiting(self) -> None:
+        """Record since when the backlog has not been empty, or else when the oldest reading in memory came."""
         totals, oldest = self._reporter.totals, self._unsent.oldest_message()
-        since_ns = self._time_ns() - int((self._monotonic() - oldest.arrived_s) * 1e9) if oldest else None
+        since_ns = self._time_ns() - int((self._monotonic() - oldest.arrived_s) * 1e9) if oldest else 0
         if self._unsent.has_backlog():
-            since_ns = totals.waiting_since_ns or since_ns or self._time_ns()
-        totals.waiting_since_ns = since_ns
-        return since_ns
+            since_ns = totals.waiting_since_unix_nano or since_ns or self._time_ns()
+        totals.waiting_since_unix_nano = since_ns
 
     def _publish(self) -> None:
         self._published_s = self._monotonic()
         self._note_waiting()
-        self.facts = self._reporter.facts(self._unsent.waiting_count(), self._refused.confirmed())
+        self.status = self._reporter.status(self._unsent.waiting_count(), self._refused.confirmed())
         self.undelivered = self._unsent.undelivered()
 
     def _report_progress(self) -> None:
@@ -549,7 +548,7 @@ class Forwarding:
             if not self._options.is_once:
                 self._saving.renew()
         elif self._options.is_unattended:
-            # Its messages go to the node's log on the SD card, and its facts show the progress.
+            # Its messages go to the node's log on the SD card, and its status shows the progress.
             return
         elif now_s >= self._reported_s + PROGRESS_INTERVAL_S and not self._reporter.failure:
             self._reported_s = now_s

@@ -21,13 +21,12 @@ from appliance import errors, limits
 from appliance.forwarding import KEY_PREFIX
 from appliance.tools.forward.backlog import Backlog, Span
 from appliance.tools.forward.census import HOUR_ENTRY, census_of_hours, hours_of, unknown_hours
-from appliance.tools.forward.facts import Totals
 from appliance.tools.forward.keys import Keys, claim_name, find_name, stored_value
 
 _HOURS_BYTES_PER_KEY: Final = limits.VALUE_BYTES_MAX // HOUR_ENTRY.size * HOUR_ENTRY.size
 
 FIRST_INDEX: Final = 1
-"""The log's first entry has no readings. A watch after 0 would begin at whichever entry is the oldest, without an error."""
+"""The log's first entry has no readings. A watch after 0 would silently begin at the oldest one that is left."""
 
 _PART_NAME: Final = re.compile("[0-9a-f]{16}")
 
@@ -48,6 +47,17 @@ class Position(Struct, frozen=True):
     backfill: Backfill | None = None
     fallback: Position | None = None
     """Set by a run that ended before its last readings were durable: what to add if the receiver has restarted."""
+
+
+class Totals(Struct, omit_defaults=True):
+    """The fields of ForwardStatus that outlast a process."""
+
+    last_success_unix_nano: int = 0
+    waiting_since_unix_nano: int = 0
+    refused_count: int = 0
+    last_refused_unix_nano: int = 0
+    lost_count: int = 0
+    last_lost_unix_nano: int = 0
 
 
 class Stored(Struct, frozen=True):

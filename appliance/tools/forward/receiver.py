@@ -22,7 +22,6 @@ from msgspec import Struct
 
 from appliance import __version__
 from appliance.forwarding import Cause
-from appliance.tools.forward.facts import Failure
 from appliance.tools.forward.lines import Dialect
 from appliance.tools.influx_address import PORT, basic_login, split_address
 from appliance.util.tls_trust import client_context
@@ -44,7 +43,6 @@ RESPONSE_BYTES_MAX: Final = 64 << 10
 
 REASON_CHARACTERS_MAX: Final = 300
 """The length to which the receiver's error message is cut, since it may quote whole lines."""
-
 
 PORTS: Final = {"http": PORT, "https": 443}
 _GZIP: Final = 16 + zlib.MAX_WBITS
@@ -72,6 +70,16 @@ _DURABLE_BUILDS: Final = frozenset(("oss", "oss2", "ent", "cloud", "core", "ente
 
 Connect = Callable[[str, int, float], socket.socket]
 """Opens a TCP connection to a host and port, with a timeout in seconds. Raises OSError or NotTaken."""
+
+
+class Failure(Struct, frozen=True):
+    """A cause, with the HTTP status of the answer, or 0 if there was none. It holds no text of the receiver."""
+
+    cause: Cause
+    status: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.cause.value} (status {self.status})" if self.status else self.cause.value
 
 
 class Rejection(Exception):

@@ -1,4 +1,4 @@
-"""Tells the user what happens to the readings, and keeps the counts from which the facts are made."""
+"""Tells the user what happens to the readings, and keeps the counts from which the status is made."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from typing import Final
 
 from msgspec.structs import asdict
 
+from appliance.forwarding import NAMED_SERIES_MAX, ForwardStatus
 from appliance.tools.forward.backlog import SeriesKey
 from appliance.tools.forward.delivery import Outcome, Skipped
-from appliance.tools.forward.facts import Facts, Failure, Totals
 from appliance.tools.forward.pacing import RefusedSeries
-from appliance.tools.forward.receiver import Rejection
+from appliance.tools.forward.position import Totals
+from appliance.tools.forward.receiver import Failure, Rejection
 from appliance.util.plural import counted
 
 REFUSALS_SHOWN: Final = 10
@@ -20,8 +21,6 @@ REFUSALS_SHOWN: Final = 10
 
 REFUSAL_INTERVAL_S: Final = 600.0
 """The time between two messages of one kind, after the first REFUSALS_SHOWN."""
-
-SERIES_NAMED_MAX: Final = 5
 
 
 class _RateLimit:
@@ -51,7 +50,7 @@ class Reporter:
         monotonic: Callable[[], float],
         time_ns: Callable[[], int],
     ) -> None:
-        """Without `quotes_receiver`, no message has the receiver's words, which may repeat a secret of the request."""
+        """Begin a run. Only with `quotes_receiver` do messages have the receiver's words, which may repeat a secret."""
         self.receiver = receiver
         self.say = say
         self._quotes_receiver = quotes_receiver
@@ -62,7 +61,7 @@ class Reporter:
         self.failure: Failure | None = None
         self._failing_since: tuple[float, int] | None = None
         self._last_refusal: Failure | None = None
-        self._last_refusal_ns: int | None = None
+        self._last_refusal_ns = 0
         self._refusals = _RateLimit()
         self._series_changes = _RateLimit()
         self._losses = _RateLimit()
@@ -86,7 +85,7 @@ class Reporter:
         self.failure = self._failing_since = None
         if outcome.line_count:
             self.sent_count += outcome.line_count
-            self.totals.last_success_ns = self._time_ns()
+            self.totals.last_success_unix_nano = self._time_ns()
         for skipped in outcome.skipped:
             self._skipped(skipped)
         if refusals := [*(one.refusal for one in outcome.skipped), *outcome.refused.values()]:
@@ -106,7 +105,7 @@ class Reporter:
     def lost(self, key: SeriesKey, count: int) -> None:
         self._lost_count += count
         self.totals.lost_count += count
-        self.totals.lost_ns = self._time_ns()
+        self.totals.last_lost_unix_nano = self._time_ns()
         if self._losses.allows(self._monotonic()):
             text = f"dropped or deleted before they were sent: {counted(count, spec=',')} of {_name(key)}"
             self.say(text if count == self._lost_count else f"{text}, and {self._lost_count:,} in all")
@@ -120,28 +119,29 @@ class Reporter:
     def refusal_of(self, refused: Mapping[SeriesKey, RefusedSeries]) -> str:
         """Describe the series that are refused whole."""
         names = ", ".join(_first_names(refused))
-        if len(refused) > SERIES_NAMED_MAX:
-            names += f" and {len(refused) - SERIES_NAMED_MAX:,} more series"
+        if len(refused) > NAMED_SERIES_MAX:
+            names += f" and {len(refused) - NAMED_SERIES_MAX:,} more series"
         reason = self.reason(next(iter(refused.values())).refusal)
         return f"{self.receiver} refuses readings: {reason}. Those of {names} wait for the next run"
 
-    def facts(self, waiting_count: int, refused: Mapping[SeriesKey, RefusedSeries]) -> Facts:
+    def status(self, waiting_count: int, refused: Mapping[SeriesKey, RefusedSeries]) -> ForwardStatus:
         oldest = next(iter(refused.values()), None)
-        return Facts(
+        failure = self.failure or self._last_refusal
+        return ForwardStatus(
             **asdict(self.totals),
             waiting_count=waiting_count,
-            failure=self.failure,
-            failing_since_ns=self._failing_since[1] if self._failing_since else None,
+            cause=failure.cause.name.lower() if failure else "",
+            status_code=failure.status if failure else 0,
+            failed_unix_nano=self._failing_since[1] if self._failing_since else self._last_refusal_ns,
+            is_failing=self.failure is not None,
             refused_series_count=len(refused),
             refused_series=_first_names(refused),
-            refusal=oldest.refusal.failure if oldest else None,
-            last_refusal=self._last_refusal,
-            last_refusal_ns=self._last_refusal_ns,
+            refusal_status_code=oldest.refusal.failure.status if oldest else 0,
         )
 
     def _skipped(self, skipped: Skipped) -> None:
         self.totals.refused_count += skipped.count
-        self.totals.refused_ns = self._time_ns()
+        self.totals.last_refused_unix_nano = self._time_ns()
         if not self._refusals.allows(self._monotonic()):
             return
         reason = self.reason(skipped.refusal)
@@ -158,4 +158,4 @@ def _name(key: SeriesKey) -> str:
 
 
 def _first_names(refused: Mapping[SeriesKey, RefusedSeries]) -> tuple[str, ...]:
-    return tuple(map(_name, islice(refused, SERIES_NAMED_MAX)))
+    return tuple(map(_name, islice(refused, NAMED_SERIES_MAX)))

@@ -29,7 +29,7 @@ class Resumption:
         say: Callable[[str], None],
         check_duty: Callable[[], None],
     ) -> None:
-        """`recount` returns what the store still has of a span, and reports the rest as lost."""
+        """Begin without spans. `recount` returns what the store still has of a span, and reports the rest as lost."""
         self._source = source
         self._listing = listing
         self._census = census

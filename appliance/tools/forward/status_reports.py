@@ -14,12 +14,10 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import grpc
-from msgspec.structs import asdict
 
 from appliance import errors
-from appliance.forwarding import NAMED_SERIES_MAX, ForwardStatus
+from appliance.forwarding import ForwardStatus
 from appliance.rpc.methods import REPORT_FORWARD
-from appliance.tools.forward.facts import Facts
 from appliance.tools.forward.forwarder import Forwarder
 from raftberry.v1 import forward_report_pb2
 from raftberry_grpc.connection import Connection
@@ -29,26 +27,6 @@ LOOK_EVERY_S: Final = 1.0
 
 RETRY_S: Final = 10.0
 """The pause after a node has not taken a report. It is shorter than an all-clear waits."""
-
-
-def status_of(facts: Facts) -> ForwardStatus:
-    failure = facts.failure or facts.last_refusal
-    return ForwardStatus(
-        waiting_count=facts.waiting_count,
-        waiting_since_unix_nano=facts.waiting_since_ns or 0,
-        last_success_unix_nano=facts.last_success_ns or 0,
-        cause=failure.cause.name.lower() if failure else "",
-        status_code=failure.status if failure else 0,
-        failed_unix_nano=facts.failing_since_ns or facts.last_refusal_ns or 0,
-        is_failing=facts.failure is not None,
-        refused_count=facts.refused_count,
-        last_refused_unix_nano=facts.refused_ns or 0,
-        refused_series_count=facts.refused_series_count,
-        refused_series=facts.refused_series[:NAMED_SERIES_MAX],
-        refusal_status_code=facts.refusal.status if facts.refusal else 0,
-        lost_count=facts.lost_count,
-        last_lost_unix_nano=facts.lost_ns or 0,
-    )
 
 
 @contextmanager
@@ -74,7 +52,7 @@ def _keep_reporting(connection: Connection, forwarder: Forwarder, is_over: threa
     with connection, suppress(errors.RaftberryError):
         while not is_over.is_set():
             time.sleep(LOOK_EVERY_S)
-            status = status_of(forwarder.facts)
+            status = forwarder.forwarding.status if forwarder.forwarding else ForwardStatus()
             is_current = status == reported and (call is None or call.is_active())
             if is_current or time.monotonic() < retry_s:
                 continue
@@ -95,7 +73,7 @@ def _may_be_problem(status: ForwardStatus) -> bool:
 def _open_report(connection: Connection, name: str, status: ForwardStatus) -> grpc.Call | None:
     """Open a report at the first node that takes it, and wait until it counts there."""
     request = forward_report_pb2.ReportForwardRequest(
-        name=name, status=forward_report_pb2.ForwardStatus(**asdict(status)), now_unix_nano=time.time_ns()
+        name=name, status=status.message(), now_unix_nano=time.time_ns()
     )
     method = REPORT_FORWARD
     for address in connection.round(Refusals(), is_stream=True):

@@ -13,9 +13,10 @@ from typing import Final
 
 from msgspec import Struct
 
+from appliance.forwarding import Undelivered
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
 from appliance.tools.forward.backlog_reader import BacklogReader
-from appliance.tools.forward.facts import Undelivered
 from appliance.tools.forward.new_readings import Message, NewReadings
 from appliance.tools.forward.saving import Saving
 from appliance.tools.forward.source import key_of
@@ -23,7 +24,7 @@ from appliance.tools.forward.unconfirmed import Accepted, Unconfirmed
 from raftberry.v1 import reading_pb2
 
 MEMORY_BYTES: Final = 8 << 20
-"""The default for the new readings that wait in memory."""
+"""The bound on the new readings that wait in the memory of one process."""
 
 
 class Batch(Struct, eq=False):
@@ -214,13 +215,12 @@ class Unsent:
 
         def evaluate() -> Undelivered:
             times = [spans[0].first for backlog in new for _, spans in backlog.items()]
-            floor_ns = min((*times, *(message.first_time for message in messages)), default=None)
-            first_ns: dict[tuple[str, str], int] = {}
+            common_ns = min((*times, *(message.first_time for message in messages)), default=TIME_MAX)
+            series_ns: dict[tuple[str, str], int] = {}
             oldest = ((key, spans[0]) for backlog in old for key, spans in backlog.items())
             for (sensor, metric, _), span in (*oldest, *taken.items()):
-                first = span.first if floor_ns is None else min(span.first, floor_ns)
-                first_ns[sensor, metric] = min(first, first_ns.get((sensor, metric), first))
-            return Undelivered(index, floor_ns, first_ns)
+                series_ns[sensor, metric] = min(span.first, series_ns.get((sensor, metric), TIME_MAX))
+            return Undelivered(index, common_ns, series_ns)
 
         return evaluate
 

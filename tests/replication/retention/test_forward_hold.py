@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
+from appliance.forwarding import Undelivered
 from appliance.limits import MIB
-from appliance.replication.retention.forward_hold import Undelivered
 from appliance.replication.space import log_sizes
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.state.settings.forwarding import StoredReceiver, delete_receiver, set_receiver

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.forwarding import Cause
+from appliance.forwarding import Cause, Undelivered
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.tools.auto_forward.process import HELD_SERIES_MAX, hold_of
+from appliance.tools.auto_forward.messages import LENGTH, Hold, decode_for_node, framed
+from appliance.tools.auto_forward.process import HELD_SERIES_MAX, bounded
 from appliance.tools.auto_forward.settings import CheckedConnector, settings_of
-from appliance.tools.forward.facts import Failure, Undelivered
-from appliance.tools.forward.receiver import try_receiver
+from appliance.tools.forward.receiver import Failure, try_receiver
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from tests.tools.forward.receiver import line_receiver
 
@@ -17,8 +17,9 @@ from tests.tools.forward.receiver import line_receiver
 @pytest.mark.parametrize("count", [HELD_SERIES_MAX - 1, HELD_SERIES_MAX, HELD_SERIES_MAX + 5])
 def test_a_hold_is_bounded_and_covers_every_series(count: int) -> None:
     first_ns = {("s", f"m{number}"): 10_000 - number for number in range(count)}
-    hold = hold_of("centre", Undelivered(7, None, first_ns))
-    named = {(sensor, metric): time for sensor, metric, time in hold.series_ns}
+    message = framed(Hold("centre", bounded(Undelivered(7, TIME_MAX, first_ns))))
+    hold = decode_for_node(message[LENGTH.size :]).undelivered
+    named = hold.series_ns
     assert len(named) == min(count, HELD_SERIES_MAX)
     assert all(min(named.get(names, TIME_MAX), hold.common_ns) <= time for names, time in first_ns.items())
     assert (hold.common_ns == TIME_MAX) == (count <= HELD_SERIES_MAX)

@@ -12,12 +12,11 @@ from appliance.forwarding import Cause
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import Span
 from appliance.tools.forward.delivery import deliver
-from appliance.tools.forward.facts import Failure
 from appliance.tools.forward.forwarding import Forwarding, Options
 from appliance.tools.forward.lines import Dialect, LineFormat
 from appliance.tools.forward.log_tail import Entry
 from appliance.tools.forward.position import PositionStore
-from appliance.tools.forward.receiver import NotTaken, Refused
+from appliance.tools.forward.receiver import Failure, NotTaken, Refused
 from appliance.tools.forward.reporting import Reporter
 from appliance.tools.forward.source import Listing, Selection
 from raftberry.v1 import reading_pb2

@@ -12,9 +12,8 @@ from appliance.tools.forward.delivery import (
     Skipped,
     deliver,
 )
-from appliance.tools.forward.facts import Failure
 from appliance.tools.forward.pacing import LINES_PER_REQUEST, LINES_PER_REQUEST_MIN, PAUSE_S_MAX, LinkPace
-from appliance.tools.forward.receiver import NotTaken, PartlyRefused, Refused, TooLarge
+from appliance.tools.forward.receiver import Failure, NotTaken, PartlyRefused, Refused, TooLarge
 from appliance.tools.forward.reporting import REFUSALS_SHOWN, Reporter
 
 KEY = ("s", "m", False)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.forwarding import Cause
 from appliance.tools.forward import forwarding
-from appliance.tools.forward.facts import Failure
 from tests.tools.forward.model import BEGIN_NS, SECOND, World
 
 pytestmark = pytest.mark.slow
@@ -53,7 +51,7 @@ def test_new_readings_go_before_a_history_and_a_restart_goes_on_within_it():
     world.run(12)
     write_for(world, 10, [DOOR], every_s=10)
     assert world.receiver.series()[DOOR]
-    assert 0 < world.forwarding.facts.waiting_count < 50_000
+    assert 0 < world.forwarding.status.waiting_count < 50_000
     world.start()
     world.run(60)
     assert world.has_arrived()
@@ -88,26 +86,26 @@ def test_an_outage_beyond_the_log_repeats_nothing_between_an_import_and_the_pres
     history(world, PUMP, 500, age_ns=20 * DAY)
     write_for(world, 300, every_s=10)
     world.cluster.trimmed = len(world.cluster.log)
-    facts = world.forwarding.facts
-    assert (facts.waiting_count, facts.failure) == (530, Failure(Cause.NO_CONNECTION))
-    assert facts.waiting_since_ns == pytest.approx(BEGIN_NS + 5 * SECOND, abs=SECOND)
+    status = world.forwarding.status
+    assert (status.waiting_count, status.is_failing, status.cause) == (530, True, "no_connection")
+    assert status.waiting_since_unix_nano == pytest.approx(BEGIN_NS + 5 * SECOND, abs=SECOND)
     world.receiver.is_down = False
     world.run(70)
     assert (world.has_arrived(), world.receiver.repeated_count()) == (True, 0)
-    assert (world.forwarding.facts.waiting_since_ns, world.forwarding.facts.failure) == (None, None)
+    assert (world.forwarding.status.waiting_since_unix_nano, world.forwarding.status.is_failing) == (0, False)
 
 
 def test_a_successor_knows_how_many_readings_wait_since_when():
     world = started()
     world.receiver.is_down = True
     write_for(world, 600)
-    before = world.forwarding.facts
+    before = world.forwarding.status
     world.start()
     world.run(5)
-    after = world.forwarding.facts
-    assert (after.waiting_since_ns, after.last_success_ns) == (
-        before.waiting_since_ns,
-        before.last_success_ns,
+    after = world.forwarding.status
+    assert (after.waiting_since_unix_nano, after.last_success_unix_nano) == (
+        before.waiting_since_unix_nano,
+        before.last_success_unix_nano,
     )
     assert after.waiting_count == before.waiting_count == 600
 
@@ -121,10 +119,10 @@ def test_readings_that_retention_drops_while_they_wait_are_counted(dropped):
     world.cluster.drop(PUMP, sorted(world.cluster.series[PUMP])[9 + dropped] + 1)
     world.receiver.is_down = False
     world.run(300)
-    assert world.forwarding.facts.lost_count == dropped
+    assert world.forwarding.status.lost_count == dropped
     world.start()
     world.run(5)
-    assert (world.forwarding.facts.lost_count, world.forwarding.facts.waiting_count) == (dropped, 0)
+    assert (world.forwarding.status.lost_count, world.forwarding.status.waiting_count) == (dropped, 0)
     assert f"dropped or deleted before they were sent: {dropped} readings of pump/bar" in world.said
 
 
@@ -133,14 +131,14 @@ def test_a_refused_series_is_tried_ever_more_rarely_and_loses_nothing():
     world.receiver.refuses = lambda line: line.startswith("state")
     write_for(world, 600, [PUMP, DOOR], every_s=20)
     assert world.receiver.series() == {PUMP: world.cluster.series[PUMP]}
-    facts = world.forwarding.facts
-    assert (facts.refused_series, facts.waiting_count, facts.refused_count) == (("door/state",), 30, 0)
+    status = world.forwarding.status
+    assert (status.refused_series, status.waiting_count, status.refused_count) == (("door/state",), 30, 0)
     before = world.receiver.request_count
     world.run(600)
     assert world.receiver.request_count - before <= 10
     world.receiver.refuses = lambda line: False
     world.run(1_100)
-    assert (world.has_arrived(), world.forwarding.facts.refused_series) == (True, ())
+    assert (world.has_arrived(), world.forwarding.status.refused_series) == (True, ())
 
 
 def test_a_long_run_of_bad_lines_is_passed_also_on_a_link_that_is_cut():
@@ -151,7 +149,7 @@ def test_a_long_run_of_bad_lines_is_passed_also_on_a_link_that_is_cut():
     history(world, PUMP, 10)
     world.start()
     world.run(300)
-    assert (len(world.receiver.series()[PUMP]), world.forwarding.facts.refused_count) == (10, 400)
+    assert (len(world.receiver.series()[PUMP]), world.forwarding.status.refused_count) == (10, 400)
 
 
 def test_many_short_series_share_their_queries():
@@ -218,7 +216,7 @@ def test_a_successor_reports_a_loss_although_the_open_span_has_grown_since_it_wa
     world.receiver.is_down = False
     world.start()
     world.run(30)
-    assert min(dropped, 20) <= world.forwarding.facts.lost_count <= dropped
+    assert min(dropped, 20) <= world.forwarding.status.lost_count <= dropped
     assert world.cluster.series[PUMP].keys() <= world.receiver.series()[PUMP].keys()
 
 
@@ -240,12 +238,12 @@ def test_retention_waits_until_the_stored_position_knows_that_readings_were_sent
     history(world, PUMP, 50_000)
     world.start()
     world.run(25)
-    world.cluster.drop(PUMP, world.forwarding.undelivered().first_ns[PUMP[:2]])
+    world.cluster.drop(PUMP, world.forwarding.undelivered().series_ns[PUMP[:2]])
     assert len(world.cluster.series[PUMP]) < 50_000
     world.start()
     world.run(60)
-    assert (len(world.receiver.series()[PUMP]), world.forwarding.facts.lost_count) == (50_000, 0)
-    assert not world.forwarding.undelivered().first_ns
+    assert (len(world.receiver.series()[PUMP]), world.forwarding.status.lost_count) == (50_000, 0)
+    assert not world.forwarding.undelivered().series_ns
 
 
 def test_a_receiver_that_comes_back_and_refuses_is_not_said_to_take_readings():
@@ -256,4 +254,5 @@ def test_a_receiver_that_comes_back_and_refuses_is_not_said_to_take_readings():
     world.run(120)
     assert "answers again" in "".join(world.said)
     assert "takes readings again" not in "".join(world.said)
-    assert world.forwarding.facts.last_refusal == Failure(Cause.REFUSES_LINES, 400)
+    status = world.forwarding.status
+    assert (status.cause, status.status_code, status.is_failing) == ("refuses_lines", 400, False)

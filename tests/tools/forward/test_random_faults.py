@@ -149,7 +149,9 @@ class Story:
         if world.forwarding:
             held = world.forwarding.undelivered()
             for key, time, index in unsent:
-                assert index > held.index or held.first_ns.get(key[:2], held.floor_ns) <= time
+                assert (
+                    index > held.index or min(held.series_ns.get(key[:2], time + 1), held.common_ns) <= time
+                )
 
     def end(self):
         world = self.world
@@ -161,7 +163,7 @@ class Story:
             world.start()
         for _ in range(40):
             world.run(100)
-            if world.has_arrived() and not world.forwarding.facts.waiting_count:
+            if world.has_arrived() and not world.forwarding.status.waiting_count:
                 break
 
 
@@ -181,5 +183,5 @@ def test_the_receiver_ends_with_exactly_the_acknowledged_readings(seed, monkeypa
     story.end()
     world = story.world
     assert world.receiver.series() == world.cluster.series
-    facts = world.forwarding.facts
-    assert (facts.waiting_count, facts.lost_count, facts.refused_count) == (0, 0, 0)
+    status = world.forwarding.status
+    assert (status.waiting_count, status.lost_count, status.refused_count) == (0, 0, 0)
