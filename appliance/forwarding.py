@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.times.nanoseconds import TIME_MAX
+from appliance.util.plural import counted
 from raftberry.v1 import forward_report_pb2
 
 KEY_PREFIX: Final = "forward/"
@@ -64,6 +65,8 @@ class ForwardStatus(Struct, frozen=True):
     lost_count: int = 0
     last_lost_unix_nano: int = 0
     refusal_status_code: int = 0
+    doubtful_series_count: int = 0
+    last_gap_unix_nano: int = 0
 
     @classmethod
     def of(cls, message: forward_report_pb2.ForwardStatus) -> ForwardStatus:
@@ -111,3 +114,11 @@ def failure_text(status: ForwardStatus) -> str:
     known = Cause.__members__.get(status.cause.upper())
     text = known.value if known else "the request fails"
     return f"{text} (status {status.status_code})" if status.status_code else text
+
+
+def gap_text(series_count: int) -> str:
+    """Describe a gap in the log after which the receiver may lack readings."""
+    return (
+        f"the receiver may lack readings of {counted(series_count, 'series', 'series', spec=',')} from a time in "
+        "which nothing forwarded them; `--from TIME` sends all that the cluster still has"
+    )

@@ -1,7 +1,9 @@
 """The last time and the number of readings of each series at one log index. It bridges a gap in the log.
 
-A gap arises only if no process ran until the log was trimmed, or if the cluster was restored. Readings that arrived in
-it are either newer than their series' last time, or have raised the count up to that time.
+A gap arises only if no process ran until the log was trimmed, or if the cluster was restored. A listing counts all
+readings that were ever written to a series, also those that were overwritten or dropped. So the readings of a gap are
+either newer than their series' last time, or have raised the count up to that time. Only a series that was emptied
+counts from 0 again.
 
 Invariant: a census is used only with a position that has reached its index.
 """
@@ -20,7 +22,7 @@ from appliance.tools.forward.backlog import SeriesKey, Span
 from appliance.tools.forward.source import Listing, Source
 
 OVERLAP_NS: Final = 24 * HOUR_NS
-"""How far before its last time a series is sent again. A count does not show a value that was overwritten."""
+"""How far before its last time a series is sent again. 0.7.0 has no counts, and does the same."""
 
 UNCOUNTED: Final = -1
 
@@ -41,15 +43,14 @@ class Mark(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """The time from which each series must be sent again, and how many series are special."""
+    """The time from which each series must be sent again."""
 
     starts: dict[SeriesKey, int]
     late_count: int
-    doubtful_count: int
-    """These may have got older readings too."""
+    """The number of known series that are sent whole."""
 
-    overtaken_count: int
-    """These have lost all readings that the census knew, and so perhaps later ones."""
+    doubtful: set[int]
+    """The digests of the series that were emptied or have no count. Nothing shows what they got in the gap."""
 
 
 def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
@@ -60,7 +61,8 @@ def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
         if span.last <= now_ns + OVERLAP_NS:
             return Mark(span.last, span.size)
         # A reading of the far future must not make all later ones look late.
-        return Mark(now_ns, span.size - source.count(key, now_ns + 1, span.last))
+        last = _time_up_to(source, key, now_ns)
+        return Mark(last, _count_up_to(source, key, span, last))
 
     census = bytearray()
     for digest, keys in groupby(sorted(listing.series, key=_digest), _digest):
@@ -70,34 +72,41 @@ def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
 
 
 def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Callable[[], None]) -> Gap:
-    """Find what may have arrived since a census. A series that is new, or has got late readings, is sent whole."""
+    """Find what may have arrived since a census. A series is sent whole unless it has only got newer readings."""
     marks = {digest: Mark(last, size) for digest, last, size in _MARK.iter_unpack(census)}
-    starts: dict[SeriesKey, int] = {}
-    late_count = doubtful_count = 0
-    overtaken = set(marks)
+    starts = dict.fromkeys(listing.series, TIME_MIN)
+    late_count = 0
+    doubtful = set(marks)
     for key in listing.series:
         check_duty()
         digest = _digest(key)
-        mark = marks.get(digest)
-        if mark is None:
-            starts[key] = TIME_MIN
+        if (mark := marks.get(digest)) is None:
             continue
-        starts[key] = mark.last // HOUR_NS * HOUR_NS - OVERLAP_NS
-        # 0.7.0 has kept only the hour of the last time.
-        if listing.series[key].first <= mark.last + (HOUR_NS if mark.size == UNCOUNTED else 0):
-            overtaken.discard(digest)
-        if mark.size == UNCOUNTED:
-            doubtful_count += 1
-            continue
-        twins = [twin for twin in ((*key[:2], False), (*key[:2], True)) if twin in listing.series]
-        size = sum(_count_up_to(source, twin, listing.series[twin], mark.last) for twin in twins)
-        if size > mark.size:
-            starts[key] = TIME_MIN
-            late_count += 1
-        elif size < mark.size:
-            # Retention or the owner has removed readings, which may hide as many late ones.
-            doubtful_count += 1
-    return Gap(starts, late_count, doubtful_count, len(overtaken))
+        if mark.size != UNCOUNTED:
+            keys = (*key[:2], False), (*key[:2], True)
+            twins = [(twin, listing.series[twin]) for twin in keys if twin in listing.series]
+            size = sum(_count_up_to(source, *twin, mark.last) for twin in twins)
+            was_emptied = size < mark.size or all(_was_emptied(source, *twin, mark.last) for twin in twins)
+            if not was_emptied:
+                doubtful.discard(digest)
+            if was_emptied or size > mark.size:
+                late_count += 1
+                continue
+        starts[key] = max(mark.last // HOUR_NS * HOUR_NS - OVERLAP_NS, TIME_MIN)
+    return Gap(starts, late_count, doubtful)
+
+
+def count_doubtful(source: Source, listing: Listing, gap: Gap, check_duty: Callable[[], None]) -> int:
+    """Return the number of series of which the receiver may still lack readings, once those of `starts` are sent.
+
+    A series that is sent whole is among them if it has ever lost a reading, which may be one of the gap.
+    """
+    doubtful = set(gap.doubtful)
+    for key, span in listing.series.items():
+        check_duty()
+        if gap.starts[key] == TIME_MIN and source.count(key, span.first, span.last) < span.size:
+            doubtful.add(_digest(key))
+    return len(doubtful)
 
 
 def last_time(census: bytes, key: SeriesKey) -> int:
@@ -138,6 +147,16 @@ def census_of_hours(content: bytes, now_ns: int) -> bytes:
         for digest, hour in hours
         if hour * HOUR_NS <= now_ns + OVERLAP_NS
     )
+
+
+def _time_up_to(source: Source, key: SeriesKey, last: int) -> int:
+    """Return the time of a series' newest reading up to `last`, or TIME_MIN."""
+    return max((readings.time_unix_nano[0] for readings in source.newest(key, last)), default=TIME_MIN)
+
+
+def _was_emptied(source: Source, key: SeriesKey, stored: Span, last: int) -> bool:
+    """Return whether a series lacks its reading at `last`, although it has older ones."""
+    return stored.first <= last != stored.last and _time_up_to(source, key, last) != last
 
 
 def _count_up_to(source: Source, key: SeriesKey, stored: Span, last: int) -> int:

@@ -213,7 +213,7 @@ class Forwarding:
         # A restored cluster has a new log, so the old index is not valid.
         is_restored = position.cluster_id != listing.cluster_id
         if is_restored:
-            resumption.add_gap()
+            self._reporter.bridged_gap(resumption.add_gap())
         if is_first or start_ns is not None:
             resumption.add_from(TIME_MIN if start_ns is None else start_ns)
         census = take_census(self._source, listing, self._time_ns())
@@ -263,7 +263,7 @@ class Forwarding:
         except (errors.HistoryGone, errors.IndexNotReached):
             listing = self._source.listing()
             resumption = self._resumption(listing)
-            resumption.add_gap()
+            self._reporter.bridged_gap(resumption.add_gap())
             self._next_census = listing.log_index, take_census(self._source, listing, self._time_ns())
             self._leave_log(listing)
             self._add_resumption(resumption)
@@ -482,7 +482,11 @@ class Forwarding:
         # The counts matter while the receiver is away, and there is time for them then.
         if self._reporter.failure and not unsent.batches:
             for _ in range(min(RECOUNTS_PER_STEP, len(self._uncounted))):
+                count = unsent.backlog.reading_count
                 unsent.reader.recount(self._uncounted.pop())
+                if unsent.backlog.reading_count < count:
+                    # The next process would take the difference for lost.
+                    self._saving.renew(is_urgent=False)
         if self._has_new_readings and now_s >= self._census_s + CENSUS_INTERVAL_S:
             self._renew_census()
 

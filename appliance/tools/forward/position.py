@@ -58,6 +58,8 @@ class Totals(Struct, omit_defaults=True):
     last_refused_unix_nano: int = 0
     lost_count: int = 0
     last_lost_unix_nano: int = 0
+    doubtful_series_count: int = 0
+    last_gap_unix_nano: int = 0
 
 
 class Stored(Struct, frozen=True):

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from appliance.forwarding import NAMED_SERIES_MAX, ForwardStatus
+from appliance.forwarding import NAMED_SERIES_MAX, ForwardStatus, gap_text
 from appliance.tools.forward.backlog import SeriesKey
 from appliance.tools.forward.delivery import Outcome, Skipped
 from appliance.tools.forward.pacing import RefusedSeries
@@ -109,6 +109,12 @@ class Reporter:
         if self._losses.allows(self._monotonic()):
             text = f"dropped or deleted before they were sent: {counted(count, spec=',')} of {_name(key)}"
             self.say(text if count == self._lost_count else f"{text}, and {self._lost_count:,} in all")
+
+    def bridged_gap(self, doubtful_count: int) -> None:
+        if doubtful_count:
+            self.totals.doubtful_series_count = doubtful_count
+            self.totals.last_gap_unix_nano = self._time_ns()
+            self.say(gap_text(doubtful_count))
 
     def summarise(self) -> None:
         if self._refusals.count:

@@ -7,7 +7,7 @@ from typing import Final
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
-from appliance.tools.forward.census import bridge_gap
+from appliance.tools.forward.census import bridge_gap, count_doubtful
 from appliance.tools.forward.position import Position
 from appliance.tools.forward.source import Listing, Source
 from appliance.util.plural import counted
@@ -56,23 +56,17 @@ class Resumption:
                 starts = bridge_gap(self._source, self._listing, self._census, self._check_duty).starts
                 self._add_starts((key, starts[key]) for key in keys)
 
-    def add_gap(self) -> None:
-        """Add what may have arrived in a part of the log that no process has read."""
+    def add_gap(self) -> int:
+        """Add what may have arrived in a part of the log that no process has read.
+
+        Return the number of series for which that may not be all.
+        """
         self._say("the log does not reach back to the last reading sent: going on by time")
         gap = bridge_gap(self._source, self._listing, self._census, self._check_duty)
         if gap.late_count:
             self._say(f"older readings arrived meanwhile: sending {_series(gap.late_count)} again in full")
-        if gap.doubtful_count:
-            self._say(
-                f"for {_series(gap.doubtful_count)} it is unknown whether readings arrived meanwhile that are over a "
-                "day older than the last one sent. If so, send them with --from"
-            )
-        if gap.overtaken_count:
-            self._say(
-                f"all known readings of {_series(gap.overtaken_count)} have left the store meanwhile, so later ones "
-                "may have been dropped unsent"
-            )
         self._add_starts(gap.starts.items())
+        return count_doubtful(self._source, self._listing, gap, self._check_duty)
 
     def _closed(self, key: SeriesKey, spans: list[Span]) -> list[Span]:
         """Return the spans of a series, with the open one ended at its last reading."""
@@ -98,6 +92,9 @@ class Resumption:
                 else:
                     span = Span(start_ns, span.last, 0)
                     self.uncounted.add(key)
+            else:
+                # The listing also counts readings that were overwritten or dropped.
+                self.uncounted.add(key)
             self._cover(key, span)
 
     def _cover(self, key: SeriesKey, span: Span) -> None:

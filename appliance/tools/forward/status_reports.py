@@ -67,7 +67,13 @@ def _keep_reporting(connection: Connection, forwarder: Forwarder, is_over: threa
 
 
 def _may_be_problem(status: ForwardStatus) -> bool:
-    return any((status.is_failing, status.refused_count, status.refused_series_count, status.lost_count))
+    counts = (
+        status.refused_count,
+        status.refused_series_count,
+        status.lost_count,
+        status.doubtful_series_count,
+    )
+    return status.is_failing or any(counts)
 
 
 def _open_report(connection: Connection, name: str, status: ForwardStatus) -> grpc.Call | None:

@@ -158,8 +158,22 @@ async def test_a_stall_is_a_problem_after_an_hour_and_ends_with_the_call(node: M
         (ForwardStatus(refused_count=1, last_refused_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
         (ForwardStatus(lost_count=1, last_lost_unix_nano=NOW_NS), ["forward_lost"]),
         (ForwardStatus(lost_count=1, last_lost_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
+        (ForwardStatus(doubtful_series_count=1, last_gap_unix_nano=NOW_NS), ["forward_lost"]),
+        (ForwardStatus(doubtful_series_count=1, last_gap_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
     ],
-    ids=["draining", "collecting", "idle", "unknown", "series", "lines", "old lines", "lost", "old loss"],
+    ids=[
+        "draining",
+        "collecting",
+        "idle",
+        "unknown",
+        "series",
+        "lines",
+        "old-lines",
+        "lost",
+        "old-loss",
+        "gap",
+        "old-gap",
+    ],
 )
 async def test_a_report_raises_these_problems(node: MemoryNode, api: Api, status, codes) -> None:
     call = await report(api, status)

@@ -420,3 +420,16 @@ def test_texts_are_counted_and_read_apart_from_the_numbers_of_their_name(node):
         assert source.listing().series == {numbers: (1, 3, 3), texts: (2, 9, 2)}
         assert (source.count(numbers, 2, 9), source.count(texts, 3, 9)) == (2, 1)
         assert [one.text_value for one in source.newest(texts, 8)] == [["open"]]
+
+
+def test_an_import_into_a_series_that_was_emptied_meanwhile_is_sent_and_the_doubt_is_said(
+    node, raftberry: Raftberry, receiver
+):
+    write(node, "kitchen", "temperature", THEN, THEN + 1)
+    raftberry("forward", receiver.url, "--once")
+    assert raftberry("series", "delete", "kitchen", "temperature", "--yes").status == 0
+    imported = THEN - 100 * HOUR_NS
+    write(node, "kitchen", "temperature", imported, imported + 1, THEN + 2)
+    node.run(node.node.trim_log)
+    assert "may lack readings of 1 series" in raftberry("forward", receiver.url, "--once").err
+    assert line("kitchen", "temperature", imported) in receiver.lines

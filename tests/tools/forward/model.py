@@ -43,6 +43,9 @@ class ModelCluster:
     def __init__(self):
         self.cluster_id = "c1"
         self.series = {}
+        self.written = Counter()
+        """As in a real listing, a series counts all that was ever written to it, until it is empty."""
+
         self.keys = {}
         self.log = []
         self.trimmed = 0
@@ -53,10 +56,13 @@ class ModelCluster:
     def write(self, found):
         for key, values in found.items():
             self.series.setdefault(key, {}).update(values)
+            self.written[key] += len(values)
         self.log.append([message(key, values) for key, values in found.items()])
 
     def drop(self, key, end_ns):
         self.series[key] = {time: value for time, value in self.series[key].items() if time >= end_ns}
+        if not self.series[key]:
+            del self.written[key]
         self.log.append([])
 
     def listing(self):
@@ -66,7 +72,7 @@ class ModelCluster:
 
     def stored_span(self, key):
         times = self.series.get(key)
-        return Span(min(times), max(times), len(times)) if times else None
+        return Span(min(times), max(times), self.written[key]) if times else None
 
     def read(self, sensor, metric, first, last, *, with_text):
         self.query_count += 1

@@ -220,16 +220,61 @@ def test_a_successor_reports_a_loss_although_the_open_span_has_grown_since_it_wa
     assert world.cluster.series[PUMP].keys() <= world.receiver.series()[PUMP].keys()
 
 
-@pytest.mark.parametrize(("kept_days", "is_told"), [(5, True), (10, False)])
-def test_it_is_said_if_a_policy_has_overtaken_a_forwarding_that_did_not_run(kept_days, is_told):
+def resume_after_a_gap(world):
+    """Check that all readings of the store arrive, and return the number of doubtful series."""
+    world.cluster.trimmed = len(world.cluster.log)
+    world.start()
+    world.run(30)
+    for key, values in world.cluster.series.items():
+        assert values.items() <= world.receiver.series()[key].items()
+    world.start()
+    return world.forwarding.status.doubtful_series_count
+
+
+@pytest.mark.parametrize("count", [9, 10, 11])
+@pytest.mark.parametrize("has_newer", [False, True])
+def test_an_import_is_sent_although_a_policy_has_emptied_its_series_in_a_gap(count, has_newer):
+    world = started()
+    world.kill()
+    world.cluster.drop(PUMP, BEGIN_NS)
+    history(world, PUMP, count, age_ns=20 * DAY)
+    if has_newer:
+        history(world, PUMP, 1, age_ns=0)
+    resume_after_a_gap(world)
+
+
+@pytest.mark.parametrize("key", [PUMP, DOOR], ids=["known", "new"])
+@pytest.mark.parametrize(("kept_days", "doubtful_count"), [(30, 0), (15, 1)])
+def test_an_import_that_a_policy_has_cut_in_a_gap_is_reported(key, kept_days, doubtful_count):
+    world = started()
+    world.kill()
+    history(world, key, 10, age_ns=20 * DAY + 60 * SECOND, step_ns=DAY)
+    world.cluster.drop(key, BEGIN_NS - kept_days * DAY)
+    assert resume_after_a_gap(world) == doubtful_count
+
+
+@pytest.mark.parametrize(("kept_days", "doubtful_count"), [(0, 1), (5, 1), (9.5, 0)])
+def test_it_is_reported_if_a_policy_has_overtaken_a_forwarding_that_did_not_run(kept_days, doubtful_count):
     world = started()
     world.kill()
     history(world, PUMP, 9, age_ns=9 * DAY, step_ns=DAY)
-    world.cluster.drop(PUMP, BEGIN_NS - kept_days * DAY + SECOND)
-    world.cluster.trimmed = len(world.cluster.log)
+    world.cluster.drop(PUMP, BEGIN_NS - int(kept_days * DAY))
+    assert resume_after_a_gap(world) == doubtful_count
+
+
+def test_readings_that_were_dropped_before_the_first_run_neither_wait_nor_count_as_lost():
+    world = World()
+    history(world, PUMP, 500)
+    world.cluster.drop(PUMP, sorted(world.cluster.series[PUMP])[400])
+    world.receiver.is_down = True
     world.start()
-    world.run(5)
-    assert any("may have been dropped unsent" in text for text in world.said) == is_told
+    write_for(world, 300, [DOOR])
+    world.start()
+    assert world.forwarding.status.waiting_count <= 100 + 300
+    world.cluster.drop(PUMP, sorted(world.cluster.series[PUMP])[10])
+    world.receiver.is_down = False
+    world.run(100)
+    assert world.forwarding.status.lost_count == 10
 
 
 def test_retention_waits_until_the_stored_position_knows_that_readings_were_sent():

@@ -120,3 +120,15 @@ def test_a_restore_soon_after_moving_over_from_0_7_0_finds_an_import():
     world.start()
     world.run(30)
     assert imported_ns in world.receiver.series()[HALL]
+
+
+def test_a_gap_after_a_position_of_0_7_0_is_reported_since_it_has_no_counts():
+    world = World()
+    world.cluster.write({HALL: dict.fromkeys(TIMES, 1.0)})
+    world.cluster.put("forward/big", json.dumps({"cluster_id": "c1", "after_index": 1}).encode())
+    world.cluster.put("forward/big/times/0", digest(HALL) + struct.pack("<i", TIMES[-1] // HOUR_NS))
+    world.cluster.trimmed = len(world.cluster.log)
+    world.start()
+    world.run(30)
+    assert sorted(world.receiver.series()[HALL]) == TIMES[-25:]
+    assert world.forwarding.status.doubtful_series_count == 1

@@ -50,8 +50,7 @@ class Story:
 
     def overwrite(self):
         key = self.random.choice(KEYS)
-        # Only the log shows that an old value has changed.
-        if not self.has_trims and (times := self.world.cluster.series.get(key)):
+        if times := self.world.cluster.series.get(key):
             self.write(key, [self.random.choice(list(times))])
 
     def import_file(self):
