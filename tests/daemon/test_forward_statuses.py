@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from types import SimpleNamespace
 
 import pytest
@@ -106,6 +106,29 @@ async def test_news_is_stored_soon_figures_seldom_and_no_change_never(
         keeper.note("centre", replace(STALLED, waiting_count=6), NOW_NS)
         assert [await is_proposed_after(one) for one in (FIGURES_AFTER_S - 1, 1)] == [False, True]
         assert not await is_proposed_after(100 * FIGURES_AFTER_S)
+
+
+async def test_a_flapping_link_is_stored_no_more_often_than_figures_until_it_has_been_steady(
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr(statuses, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    keeper = keeper_of(node)
+
+    def count_stores(seconds: int, *, is_failing: Callable[[float], bool]) -> int:
+        count = 0
+        for _ in range(seconds // 5):
+            clock.now_s += 5
+            keeper.note("centre", replace(STALLED, is_failing=is_failing(clock.now_s)), NOW_NS)
+            if status := keeper._take_if_due("centre"):
+                node.state.settings.forwarding.statuses["centre"] = status
+                count += 1
+        return count
+
+    assert count_stores(86_400, is_failing=lambda now_s: now_s % 30 < 15) <= 86_400 / FIGURES_AFTER_S + 10
+    assert count_stores(3_600, is_failing=lambda _: False) <= 1
+    assert count_stores(5, is_failing=lambda _: True) == 1
+    assert count_stores(int(NEWS_AFTER_S), is_failing=lambda _: False) == 1
 
 
 async def test_a_refusal_replaces_an_older_error_and_is_named_in_the_problem(node: MemoryNode) -> None:

@@ -22,10 +22,16 @@ from appliance.times.nanoseconds import SECOND_NS
 LOOK_EVERY_S: Final = 5.0
 
 NEWS_AFTER_S: Final = 15.0
-"""The least time between two stores of a status whose kind has changed. A link may fail every few seconds."""
+"""The least time between two stores of a status whose kind has changed.
+
+It doubles with each store, up to FIGURES_AFTER_S. A link may fail every few seconds, and each store is a commit.
+"""
 
 FIGURES_AFTER_S: Final = 600.0
-"""The same if only its counts and times have changed. They change with each reading."""
+"""The least time between two stores if only counts and times have changed, as they do with each reading."""
+
+STEADY_AFTER_S: Final = 1_800.0
+"""The time without a change of kind after which news is stored quickly again."""
 
 
 class StatusKeeper:
@@ -35,6 +41,10 @@ class StatusKeeper:
         self._term = term
         self._receivers = tuple(receivers)
         self._stored_s: dict[str, float] = {}
+        self._news_delays_s: dict[str, float] = {}
+        self._changed_s: dict[str, float] = {}
+        """When the kind of each status last changed."""
+
         self._reports.live.clear()
         known = {receiver.name: self._reports.status_of(receiver.name) for receiver in self._receivers}
         self._stalled_since_ns = {
@@ -73,6 +83,11 @@ class StatusKeeper:
                 status_code=before.status_code,
                 failed_unix_nano=before.failed_unix_nano,
             )
+        if _kind(status) != _kind(before):
+            now_s = time.monotonic()
+            if now_s >= self._changed_s.get(name, now_s) + STEADY_AFTER_S:
+                self._news_delays_s.pop(name, None)
+            self._changed_s[name] = now_s
         self._reports.live[name] = status
 
     def note_down(self, name: str) -> None:
@@ -100,20 +115,26 @@ class StatusKeeper:
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
             for receiver in self._receivers:
-                if self._is_due(receiver.name):
-                    operation = store_progress(
-                        receiver, self._term, status=self.take_for_storing(receiver.name)
-                    )
+                if status := self._take_if_due(receiver.name):
+                    operation = store_progress(receiver, self._term, status=status)
                     # A status that was not stored still differs, and is tried again.
                     with suppress(RaftberryError):
                         await self._node.commit(operation, deadline_ns=time.monotonic_ns() + 30 * SECOND_NS)
+
+    def _take_if_due(self, name: str) -> ForwardStatus | None:
+        if not self._is_due(name):
+            return None
+        doubled_s = 2 * self._news_delays_s.get(name, 0.0)
+        self._news_delays_s[name] = min(max(doubled_s, NEWS_AFTER_S), FIGURES_AFTER_S)
+        return self.take_for_storing(name)
 
     def _is_due(self, name: str) -> bool:
         live = self._reports.live.get(name)
         stored = self._node.state.settings.forwarding.statuses.get(name)
         if live is None or live == stored:
             return False
-        delay_s = FIGURES_AFTER_S if stored and _kind(live) == _kind(stored) else NEWS_AFTER_S
+        is_news = stored is None or _kind(live) != _kind(stored)
+        delay_s = self._news_delays_s.get(name, NEWS_AFTER_S) if is_news else FIGURES_AFTER_S
         return name not in self._stored_s or time.monotonic() >= self._stored_s[name] + delay_s
 
 
