@@ -17,6 +17,7 @@ from appliance.api.spelled_globs import stored_globs
 from appliance.api.time_zones import ensure_zone
 from appliance.api.warnings.forecasts import (
     blinded_alarm_warnings,
+    forwarding_warnings,
     lifted_retention_warnings,
     lost_deviation_warnings,
     policy_warnings,
@@ -86,7 +87,8 @@ class PolicyService(Service):
         with await self._node.reserve_listing("*", "*"):
             now_ns = self._node.cluster_clock.wall_ns()
             rules = [alarm.rule for alarm in self._node.state.alarms.rules.values()]
-            forecast = PolicyForecast(self._node.state.retention, wanted, now_ns, deleted, rules)
+            receivers = list(self._node.state.settings.forwarding.receivers.values())
+            forecast = PolicyForecast(self._node.state.retention, wanted, now_ns, deleted, rules, receivers)
             await run_steps(forecast.compute())
         found = policy_pb2.GetPolicyForecastResponse(
             series_count=forecast.series_count,
@@ -107,6 +109,7 @@ class PolicyService(Service):
         )
         longest_losses = list(forecast.longest_losses_ns.items())
         found.warnings.extend(list(policy_warnings(found, request.policy, longest_losses)))
+        found.warnings.extend(list(forwarding_warnings(forecast.forwarded_count)))
         found.warnings.extend(list(blinded_alarm_warnings(forecast.blinded)))
         found.warnings.extend(list(lifted_retention_warnings(_other_policies(forecast.lifted))))
         stored = self._node.state.retention.policies.policies

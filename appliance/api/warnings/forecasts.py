@@ -49,6 +49,16 @@ def blinded_alarm_warnings(blinded: Mapping[str, Sequence[str]]) -> Iterator[Cha
         )
 
 
+def forwarding_warnings(series_count: int) -> Iterator[ChangeWarning]:
+    """Yield a warning if `auto-forward` sends some of the series that would lose readings."""
+    if series_count:
+        yield ChangeWarning(
+            code="awaits_forwarding",
+            text=f"auto-forward sends {series_count} of these series: readings that it has not delivered stay until "
+            "it has, unless a store runs out of space; `sudo raftberry auto-forward` shows how many wait",
+        )
+
+
 def lifted_retention_warnings(
     lifted: Iterable[GetPolicyForecastResponse.OtherPolicy],
 ) -> Iterator[ChangeWarning]:

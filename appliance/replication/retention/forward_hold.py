@@ -101,8 +101,8 @@ class ForwardHold:
 
     def _runs_out_here(self) -> bool:
         space = self._housekeeping.space
-        # The forecast expects policies to drop what is kept here, so it would warn of that too late. A store with
-        # `drop_oldest` never warns.
+        # The forecast expects policies to drop what is kept here, so it would warn only once the store is full and
+        # refuses writes. A store with `drop_oldest` never warns.
         is_at_threshold = space.measured.store_bytes >= BEGINS.share * store_bytes_max(space)
         return self._forecast.problem is not None or is_at_threshold or space.is_short
 

@@ -14,6 +14,7 @@ from appliance.state.alarms.rules import Rule
 from appliance.state.retention.policies import Policy, PolicyTable, Retention
 from appliance.state.retention.shorter_keeping import keeps_less
 from appliance.state.retention.watched_windows import watched_widths
+from appliance.state.settings.forwarding import StoredReceiver
 from appliance.times.calendar_windows import ZoneOffsets
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.encoding.series_keys import Names
@@ -33,11 +34,12 @@ class PolicyForecast:
         now_ns: int = 0,
         deleted: Sequence[Names] = (),
         rules: Sequence[Rule] = (),
+        receivers: Sequence[StoredReceiver] = (),
     ) -> None:
         """Begin a forecast. Raises NotApplied.
 
         wanted: the policy to set, in each spelling of its globs. deleted: the globs of the policies to delete.
-        rules: those of the alarms.
+        rules: those of the alarms. receivers: those of `auto-forward`.
         """
         self._retention = retention
         self._wanted = set(wanted)
@@ -79,6 +81,10 @@ class PolicyForecast:
         self.blinded: dict[str, list[str]] = {}
         """By alarm, the series of which it would lose all the roll-ups that it watches."""
 
+        self.forwarded_count = 0
+        """The number of losing series whose readings stay until `auto-forward` has delivered them."""
+
+        self._receivers = receivers
         self._rules = [rule for rule in rules if "@" in rule.metric]
         self._now_ns = now_ns
 
@@ -97,6 +103,8 @@ class PolicyForecast:
             if not self.losing_series_count or series.first_time < self.oldest_lost_unix_nano:
                 self.oldest_lost_unix_nano = series.first_time
             self.losing_series_count += 1
+            if any(receiver.gets(*series.names, is_text=series.is_text) for receiver in self._receivers):
+                self.forwarded_count += 1
             self.losing[self._now_ns - keep_ns].add(series.names)
             source, width = self.policies.rolled_from(series.metric)
             name = f"{series.sensor}/{source}@{format_width(width)}" if width else series.name

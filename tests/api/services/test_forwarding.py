@@ -16,10 +16,12 @@ from appliance.node.status import forwarding
 from appliance.node.status.forwarding import LOSS_SHOWN_NS, STALLED_AFTER_NS
 from appliance.rpc.methods import (
     GET_AUTO_FORWARD,
+    GET_POLICY_FORECAST,
     PUT,
     REPORT_FORWARD,
     START_AUTO_FORWARD,
     STOP_AUTO_FORWARD,
+    WRITE,
 )
 from appliance.state.settings.forwarding import store_progress
 from appliance.times.nanoseconds import DAY_NS
@@ -196,3 +198,14 @@ async def test_the_open_reports_are_bounded(api: Api, monkeypatch: pytest.Monkey
     with pytest.raises(grpc.RpcError, match="RESOURCE_EXHAUSTED"):
         await report(api, EXPIRED)
     assert not any(call.done() for call in calls)
+
+
+@pytest.mark.parametrize(("sensor", "is_told"), [("hall", True), ("other", False)])
+async def test_a_policy_says_that_its_deletion_waits_for_a_receiver_of_its_series(
+    owner: Api, sensor: str, is_told: bool
+) -> None:
+    readings = {"sensor": "hall", "metric": "t", "time_unix_nano": [NOW_NS - 9 * DAY_NS], "value": [1.0]}
+    await owner.call(WRITE, readings=[readings])
+    await owner.call(START_AUTO_FORWARD, **CENTRE | {"options": {"sensor": sensor}})
+    found = await owner.call(GET_POLICY_FORECAST, policy={"sensor": "*", "metric": "*", "keep_nano": DAY_NS})
+    assert [warning.code for warning in found.warnings] == ["readings_lost", *["awaits_forwarding"] * is_told]

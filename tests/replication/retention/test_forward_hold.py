@@ -130,6 +130,19 @@ def test_a_warning_frees_the_space_before_the_next_search_and_before_a_write_is_
     assert not made.leader.core.housekeeping.no_room
 
 
+def test_a_store_that_fills_slowly_is_freed_although_the_forecast_trusts_the_policy(made: Cluster) -> None:
+    keep(made, "1d")
+    report(made, days_ago(made, 100))
+    fullest = 0.0
+    for _ in range(12):
+        store(made, 8, DAY_NS // 2)
+        fullest = max(fullest, *shares(made))
+        made.clock.now_ns += DAY_NS // 2
+        wait(made, 70)
+        assert made.leader.core.space_forecast.problem is None
+    assert 0.7 < fullest < 0.85
+
+
 @pytest.mark.parametrize("made", [3], indirect=True)
 def test_the_warning_of_a_follower_ends_the_wait_too(made: Cluster) -> None:
     fill_during_outage(made, 40)
