@@ -27,7 +27,7 @@ class _Generation:
     def __init__(self) -> None:
         self.recent_time = TIME_MAX
         self.times = np.zeros(0, np.int64)
-        """By the row of a series. A row that another series takes over only makes its time too early."""
+        """The oldest time written to each series, by its row. A row that is reused only makes that time too early."""
 
     def fit(self, row: int) -> None:
         if row >= len(self.times):

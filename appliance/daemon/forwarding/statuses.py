@@ -43,7 +43,7 @@ class StatusKeeper:
         self._stored_s: dict[str, float] = {}
         self._news_delays_s: dict[str, float] = {}
         self._changed_s: dict[str, float] = {}
-        """When the kind of each status last changed."""
+        """The time at which the kind of each status last changed."""
 
         self._reports.live.clear()
         known = {receiver.name: self._reports.status_of(receiver.name) for receiver in self._receivers}
@@ -52,7 +52,7 @@ class StatusKeeper:
             for name, status in known.items()
             if status.is_failing and status.waiting_since_unix_nano
         }
-        """Since when readings have waited for a receiver that was failing when this node took over."""
+        """The time since which readings have waited for each receiver that was failing when this node took over."""
 
     def note(self, name: str, reported: ForwardStatus, reporter_now_ns: int) -> None:
         """Take in a report, and add what was known before it.

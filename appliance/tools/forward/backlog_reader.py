@@ -26,19 +26,19 @@ SMALL_SPAN_MAX: Final = 10_000
 
 GROUP_SERIES_MAX: Final = 2_000
 GROUP_READINGS_MAX: Final = 1_000_000
-"""These bound what a node holds for one query, and for how long."""
+"""The most series and readings of a shared query. They bound what a node holds for it, and for how long."""
 
 GROUP_SENSORS_MIN: Final = 16
-"""Fewer series of different sensors share no query, since their glob may match many more."""
+"""The fewest series of different sensors that share a query, since their glob may match many more."""
 
 WASTE_MAX: Final = 10_000
-"""By how many readings the unwanted ones of a shared query may outnumber the wanted ones."""
+"""The number by which the unwanted readings of a shared query may exceed the wanted ones."""
 
 MESSAGE_WASTE: Final = 20
 """An unwanted message costs as much as this many readings."""
 
 LARGE_TURN_S: Final = 60.0
-"""For how long large spans are read before the small ones have another turn."""
+"""The time for which large spans are read before the small ones have another turn."""
 
 _PREFIX_GLOB: Final = re.compile(r"[^*?\[]*\*")
 

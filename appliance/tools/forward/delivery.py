@@ -30,7 +30,7 @@ REFUSALS_IN_A_ROW_MAX: Final = 20
 """The most single lines refused in a row, before the receiver must show that it takes their series at all."""
 
 REFUSED_REQUESTS_MAX: Final = 100
-"""After this many in one attempt, the other series are left for the next, so that new readings can go between."""
+"""The most refused requests of one attempt. The other series wait for the next, so that new readings go between."""
 
 _DROPPED: Final = re.compile(r"dropped=(\d{1,9})")
 
@@ -62,11 +62,11 @@ class Outcome(Struct):
 
     untried: set[SeriesKey] = set()
     refusal_of_all: Rejection | None = None
-    """Set if the receiver has taken nothing, and refuses an empty request with the same words."""
+    """The refusal of a receiver that has taken nothing, and refuses an empty request with the same words."""
 
     was_bisected: bool = False
     lines_max: int | None = None
-    """Set if the receiver found a request too large: half of its lines."""
+    """Half of the lines of a request that the receiver found too large."""
 
 
 def deliver(

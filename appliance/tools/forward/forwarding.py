@@ -216,14 +216,12 @@ class Forwarding:
             self._reporter.bridged_gap(resumption.add_gap())
         if is_first or start_ns is not None:
             resumption.add_from(TIME_MIN if start_ns is None else start_ns)
-        census = take_census(self._source, listing, self._time_ns())
-        self._unsent.backlog.update(resumption.spans)
-        self._uncounted |= resumption.uncounted
+        self._take_census(listing)
+        self._add_resumption(resumption)
         if is_restored:
             self._leave_log(listing)
-        if is_first or is_restored or start_ns is not None or fallback or position.backfill:
+        if is_first or start_ns is not None or fallback or position.backfill:
             self._saving.note_resumed()
-        self._next_census = listing.log_index, census
 
     def _resumption(self, listing: Listing) -> Resumption:
         return Resumption(
@@ -249,11 +247,14 @@ class Forwarding:
         self._cluster_id = listing.cluster_id
         self._end_index = listing.log_index
         self._unsent.leave_log(listing.log_index)
+        self._saving.note_resumed()
 
     def _add_resumption(self, resumption: Resumption) -> None:
         self._unsent.backlog.update(resumption.spans)
         self._uncounted |= resumption.uncounted
-        self._saving.note_resumed()
+
+    def _take_census(self, listing: Listing) -> None:
+        self._next_census = listing.log_index, take_census(self._source, listing, self._time_ns())
 
     def _follow_log(self) -> None:
         unsent = self._unsent
@@ -264,7 +265,7 @@ class Forwarding:
             listing = self._source.listing()
             resumption = self._resumption(listing)
             self._reporter.bridged_gap(resumption.add_gap())
-            self._next_census = listing.log_index, take_census(self._source, listing, self._time_ns())
+            self._take_census(listing)
             self._leave_log(listing)
             self._add_resumption(resumption)
             self._is_catching_up = True
@@ -423,6 +424,7 @@ class Forwarding:
             resumption = self._resumption(self._source.listing())
             self._add_fallback(resumption, self._fallback)
             self._add_resumption(resumption)
+            self._saving.note_resumed()
             self._fallback = None
 
     def _repeat_unconfirmed(self) -> None:
@@ -492,7 +494,7 @@ class Forwarding:
 
     def _renew_census(self) -> None:
         listing = self._source.listing()
-        self._next_census = listing.log_index, take_census(self._source, listing, self._time_ns())
+        self._take_census(listing)
         self._census_s, self._has_new_readings = self._monotonic(), False
         for key, spans in self._unsent.backlog.items():
             if key not in listing.series or listing.series[key].first > spans[0].first:

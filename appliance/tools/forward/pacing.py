@@ -23,10 +23,10 @@ LINES_PER_REQUEST: Final = 10_000
 """Larger requests have less overhead, but take more memory, and more is resent after a failure."""
 
 LINES_PER_REQUEST_MIN: Final = 250
-"""About 3 kB, which pass any link."""
+"""The smallest request has about 3 kB, which pass any link."""
 
 BISECTED_LINES_MIN: Final = 16
-"""Bad lines take two requests each, so fewer of them fit between two cuts."""
+"""The smallest request after a bisection. Bad lines take two requests each, so fewer fit between two cuts."""
 
 REQUEST_S_MAX: Final = 4.0
 """A request should take less than this, to end between two cuts of a slow link, and to hold up no new reading."""

@@ -46,7 +46,7 @@ class Position(Struct, frozen=True):
     backlog: Backlog = field(default_factory=Backlog)
     backfill: Backfill | None = None
     fallback: Position | None = None
-    """Set by a run that ended before its last readings were durable: what to add if the receiver has restarted."""
+    """The readings that a single run left unconfirmed. They are sent again if the receiver may have restarted."""
 
 
 class Totals(Struct, omit_defaults=True):

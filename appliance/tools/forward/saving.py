@@ -19,7 +19,7 @@ ENTRIES_PER_COMMIT: Final = 50
 """A commit for the position waits for both: this time, and this many entries of others."""
 
 READINGS_PER_ENTRY: Final = 250
-"""So many readings fill a page, and so count as an entry."""
+"""The number of readings that fill a page, and so count as an entry."""
 
 COMMITS_PER_BACKLOG: Final = 3
 """Storing a new backlog puts it, names it, and deletes the old one."""

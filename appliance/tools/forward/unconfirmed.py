@@ -24,7 +24,7 @@ PROBE_INTERVAL_S: Final = 2.0
 """The pause between requests that keeps a connection open at any server."""
 
 WARY_S: Final = 600.0
-"""For how long after a lost connection probes are that frequent. The server may have closed it for being idle."""
+"""The time after a lost connection in which probes are frequent. The server may have closed it for being idle."""
 
 
 class Accepted(Struct):

@@ -102,7 +102,6 @@ class Unsent:
         for group in self.unconfirmed.groups:
             group.after_index = None
         self.index = index
-        self._saving.renew()
 
     def batch_of_new(self, limit: int) -> Batch:
         messages = self.new.take(limit)
