@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import select
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -22,6 +25,27 @@ def run(
         f"{' '.join(map(str, command))}: status {done.returncode}\n{done.stdout}{done.stderr}"
     )
     return done.stdout + (done.stderr if with_errors else "")
+
+
+def type_secret(*command: str, prompt: str, secret: str) -> str:
+    """Run a command at a terminal, answer its prompt, and return all that the terminal has shown."""
+    ours, theirs = os.openpty()
+    shown, is_typed = "", False
+    # getpass opens the controlling terminal.
+    with subprocess.Popen(
+        ["setsid", "--ctty", *command], stdin=theirs, stdout=theirs, stderr=theirs
+    ) as process:
+        os.close(theirs)
+        # Reading fails once the command has closed its end.
+        with suppress(OSError):
+            while select.select([ours], [], [], 300)[0]:
+                shown += os.read(ours, 4096).decode(errors="replace")
+                if prompt in shown and not is_typed:
+                    os.write(ours, f"{secret}\n".encode())
+                    is_typed = True
+        os.close(ours)
+    assert (process.returncode, is_typed) == (0, True), shown
+    return shown
 
 
 def status_of(*command: str) -> int:

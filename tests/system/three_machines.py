@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.commands import run
+from tests.system.commands import run, type_secret
 from tests.system.house.devices import ask_sensor
 from tests.system.house.house import PIS, House, program
 from tests.system.house.machines import Machine, curl, wait_until
@@ -143,6 +143,27 @@ def test_log_lines_have_fields(house: House) -> None:
         "journalctl", "-u", "raftberry", "RAFTBERRY_EVENT=became_leader", "-o", "cat", "--no-pager"
     )
     assert found.startswith("became_leader term=1")
+
+
+def test_auto_forward_works_within_the_sandbox_with_tls_and_a_typed_token(house: House) -> None:
+    site, centre = house.machines["pi-1"], house.machines["pi-2"]
+    token = centre.token("site", "--write", "*")
+    site.write("/root/ca.pem", centre.authority_pem())
+    on = ("auto-forward", "on", f"https://{house.network.addresses['pi-2']}:7442/write", "--tag", "site=a")
+    assert "--receiver-ca" in site.sh("raftberry", *on, is_checked=False, with_errors=True)
+    command = site.inside("raftberry", *on, "--receiver-ca", "/root/ca.pem")
+    assert token not in type_secret(*command, prompt="Token:", secret=token)
+    # The service cannot read /root, and must not need to.
+    wait_until("the stored reading arrives", lambda: "kitchen/site=a" in centre.sh("raftberry", "latest"))
+    site.sh("systemctl", "restart", "raftberry")
+    site.sh("raftberry", "write", "cellar", "temperature", "12", "--timeout", "1m")
+    wait_until("a new reading arrives", lambda: "cellar/site=a" in centre.sh("raftberry", "latest"))
+    assert len(site.sh("ls", f"/proc/{site.unit('MainPID')['MainPID']}/root/dev/shm").split()) == 1
+    assert token not in site.journal() + site.sh("ps", "-ewwo", "args")
+    assert "is started again" not in site.journal()
+    print(site.sh("raftberry", "auto-forward"), site.sh("ps", "-u", "raftberry", "-o", "ni,rss,args"))
+    site.sh("raftberry", "auto-forward", "off")
+    wait_until("its process ends", lambda: "forward-for-node" not in site.sh("ps", "-ewwo", "args"))
 
 
 def test_three_machines_found_a_cluster(house: House) -> None:

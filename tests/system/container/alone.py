@@ -15,7 +15,7 @@ import pytest
 from tests.system.commands import run
 from tests.system.container.podman import AS_IN_COMPOSE, ON_HOST_NETWORK, READ_ONLY, Container
 from tests.system.house.house import House
-from tests.system.house.machines import NETWORK, curl, wait_until
+from tests.system.house.machines import NETWORK, curl, token_in, wait_until
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -132,6 +132,38 @@ def test_two_containers_on_bridges_form_a_cluster_by_published_ports(nas: Contai
     assert {one["peer_address"] for one in members} == {f"{NAS}:7441", f"{NETWORK}.2:7441"}
     pc.sh("raftberry", "write", "kitchen", "temperature", "21.5")
     assert "21.5" in nas.sh("raftberry", "latest")
+
+
+def test_auto_forward_sends_with_tls_and_a_typed_token_also_from_a_new_container(
+    nas: Container, pc: Container
+) -> None:
+    for container in (nas, pc):
+        container.create((*AS_IN_COMPOSE, *READ_ONLY))
+        container.await_log()
+    token = token_in(nas.sh("raftberry", "token", "create", "site", "--write", "*"))
+    (pc.volume / "ca.pem").write_text(nas.sh("raftberry", "token", "ca"))
+    pc.sh("raftberry", "write", "kitchen", "temperature", "21.5")
+    on = (
+        "auto-forward",
+        "on",
+        f"https://{NAS}:7442/write",
+        "--tag",
+        "site=a",
+        "--receiver-ca",
+        "/data/ca.pem",
+    )
+    assert token not in pc.type_secret("raftberry", *on, prompt="Token:", secret=token)
+    wait_until("the stored reading arrives", lambda: "kitchen/site=a" in nas.sh("raftberry", "latest"))
+    assert process(pc, "forward-for-node")[1:] == (7440, 0)
+    assert token not in pc.log()
+
+    assert pc.stop() == 0
+    (pc.volume / "ca.pem").unlink()
+    pc.create((*AS_IN_COMPOSE, *READ_ONLY))
+    pc.await_log()
+    pc.sh("raftberry", "write", "cellar", "temperature", "12")
+    wait_until("a new reading arrives", lambda: "cellar/site=a" in nas.sh("raftberry", "latest"))
+    assert pc.is_healthy()
 
 
 def test_a_stalled_commit_fails_the_health_check_and_a_node_that_hangs_is_restarted(nas: Container) -> None:

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from tests.process.support.nodes import ROOT
-from tests.system.commands import enter, run, status_of
+from tests.system.commands import enter, run, status_of, type_secret
 from tests.system.house.house import House
 from tests.system.house.machines import wait_until
 
@@ -74,6 +74,10 @@ class Container:
     def at_terminal(self, *command: str, answer: str = "y") -> str:
         """Run a command as `docker exec -it` does, and answer its question."""
         return self.podman("exec", "-it", self.name, *command, typed=f"{answer}\n")
+
+    def type_secret(self, *command: str, prompt: str, secret: str) -> str:
+        """Run a command as `docker exec -it` does, and type a secret once it asks."""
+        return type_secret(*self._podman(), "exec", "-it", self.name, *command, prompt=prompt, secret=secret)
 
     def on_host(self, folder: Path, *words: str, answer: str | None = None) -> str:
         """Type `raftberry WORDS` in a folder of the host, which has the script. With an answer, at a terminal."""
