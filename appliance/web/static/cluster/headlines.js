@@ -64,10 +64,10 @@ const HEADLINES = {
   // Forwarding
   auto_forward_stalled: "Auto-forward delivers nothing.",
   auto_forward_refused: "The receiver of auto-forward refuses readings.",
-  auto_forward_lost: "Readings were deleted before auto-forward had sent them.",
+  auto_forward_lost: "The receiver of auto-forward lacks readings, or may lack some.",
   forward_stalled: "A forward command delivers nothing.",
   forward_refused: "The receiver of a forward command refuses readings.",
-  forward_lost: "Readings were deleted before a forward command had sent them.",
+  forward_lost: "The receiver of a forward command lacks readings, or may lack some.",
   // Clocks and retention
   clock_not_set: "The clock is not set on NODES.",
   clock_off: "The clock may be wrong on NODES.",
