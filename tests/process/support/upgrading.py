@@ -150,7 +150,7 @@ def _check_roll_ups(node: Node) -> str:
     return f"the roll-ups count each of {count} readings once"
 
 
-def _stored_level(node: Node) -> int:
+def stored_level(node: Node) -> int:
     """Stop a node, and return the feature level of its last checkpoint."""
     node.kill()
     with closing(LmdbStore.open(node.data)) as store, store.snapshot() as reader:
@@ -180,7 +180,7 @@ def main() -> None:
         for line in upgrade_under_load(cluster, new):
             print(line, flush=True)
         print(_check_roll_ups(cluster.leader()))
-        assert max(map(_stored_level, cluster)) == features.LEVEL
+        assert max(map(stored_level, cluster)) == features.LEVEL
         print(f"feature level {features.LEVEL} under load")
         if old is other and not (Path(sys.argv[1]) / "appliance/storage/ring_file.py").exists():
             print(_check_refusal(cluster.nodes[0], old))
