@@ -12,6 +12,7 @@ from typing import Final
 from appliance.consensus.core import Core
 from appliance.consensus.replica import Replica
 from appliance.limits import KIB
+from appliance.model import MemberId
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 SMALL_ENTRY_BYTES_MAX: Final = 4 * KIB
@@ -71,18 +72,21 @@ class Deferral:
         self._was_quick = self._replica.now_ns() - self._last_entry_ns <= QUICK_COMMIT_NS_MAX
 
     def _begin(self, now_ns: int) -> None:
-        """Defer the voters that are neither among the quickest majority nor have watchers, if there are any."""
+        """Defer the voters that are not among the quickest majority and can wait, if there are any."""
         replica = self._replica
         needed = replica.up_to_date()[: replica.majority - 1]
-        spare = [
-            member
-            for member in replica.others
-            if not (member in needed or replica.followers[member].has_watchers)
-        ]
+        spare = [member for member in replica.others if member not in needed and self._can_wait(member)]
         if spare and len(needed) == replica.majority - 1:
             self.ends_ns = now_ns + PAUSE_NS
             self._limit_ns = now_ns + DEFERRAL_NS_MAX
             self._core.send_nothing_to(spare)
+
+    def _can_wait(self, member: MemberId) -> bool:
+        """Return whether a follower has no watchers, and was sent the whole log. A pause would slow a catch-up."""
+        progress = self._replica.followers[member]
+        if progress.has_watchers or progress.is_probing or progress.is_sent_snapshot:
+            return False
+        return self._core.next_index(member) > self._replica.log.last_index
 
     def tick(self) -> None:
         """Send the deferred entries if their time has come."""

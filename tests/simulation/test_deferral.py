@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from appliance.consensus import deferral
+from appliance.consensus import deferral, flow
 from appliance.consensus.deferral import DEFERRAL_NS_MAX, PAUSE_NS, SMALL_ENTRY_BYTES_MAX
 from appliance.replication.core import NodeCore
 from appliance.state.operations import verify_state
@@ -144,6 +144,18 @@ def test_a_follower_with_watchers_is_not_deferred(s: Stage) -> None:
     for _ in range(20):
         write(s)
         assert not behind(s)
+
+
+def test_a_follower_that_catches_up_is_not_deferred(s: Stage) -> None:
+    leader, _, late = s.nodes
+    s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 2_000)
+    s.stall(late, 1_000)
+    s.propose(leader, 20, size=500)
+    s.wait(50)
+    for _ in range(20):
+        write(s)
+        assert behind(s) == [late]
+        assert core_of(leader).engine._deferral.ends_ns is None
 
 
 def test_a_transfer_of_leadership_sends_the_deferred_entries_at_once(s: Stage) -> None:
