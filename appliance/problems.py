@@ -107,6 +107,8 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "no_majority": _public(OUTAGE, _WITH_MINORITY),
     "moved_cards": _public(OUTAGE, _WITH_MINORITY),
     "writes_waiting": _public(OUTAGE, Notify(NODE, "its writes no longer wait", TELL_AFTER_NS)),
+    "slow_leader": _public(WARNING, Notify(NODE, "it is no longer a slow leader", CHORE_NS)),
+    "frequent_elections": _public(WARNING),
     "not_connected": _public(WARNING, _IN_LOG),
     "not_answering": _public(WARNING, _IN_LOG),
     "peer_refused": _public(WARNING, _IN_LOG),

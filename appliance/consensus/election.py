@@ -11,9 +11,10 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.consensus.core import Core
+from appliance.consensus.fitness import UNFIT_MS, is_far_quicker
 from appliance.consensus.replica import Replica
 from appliance.model import MemberId
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
 ALONE_TIMEOUT_NS_MAX: Final = 10 * SECOND_NS
@@ -23,13 +24,16 @@ ALONE_TIMEOUT_NS_MAX: Final = 10 * SECOND_NS
 class Election:
     """The election timer and the pre-vote of one node."""
 
-    def __init__(self, replica: Replica, core: Core, is_store_stalled: Callable[[], bool]) -> None:
+    def __init__(self, replica: Replica, core: Core, delay_ns: Callable[[], int]) -> None:
         self._replica = replica
         self._core = core
-        self._is_store_stalled = is_store_stalled
+        self._delay_ns = delay_ns
         self._abstains_until_ns = 0
-        self._has_refused_shorter_log = False
-        """Whether a candidate has lacked entries of this node, since the cluster last had a leader."""
+        self.has_given_way = False
+        """Whether this node has given way for its link, and has not been elected since."""
+
+        self._campaigns: dict[MemberId, tuple[int, int]] = {}
+        """The term that each node has last asked pre-votes for, and when."""
 
         self._attempt = 0
         self._granted: set[MemberId] = set()
@@ -63,7 +67,6 @@ class Election:
     def in_contact(self) -> None:
         """Record that the cluster has a leader now, which resets `silence_ns`."""
         self._timeout_count = 0
-        self._has_refused_shorter_log = False
         self._contact_ns = self._replica.now_ns()
 
     def silence_ns(self) -> int | None:
@@ -100,15 +103,14 @@ class Election:
     def abstain(self) -> None:
         """Leave the next elections to the others. A leader that gives way has the longest log, and would win them."""
         self._abstains_until_ns = self._replica.now_ns() + 2 * self._replica.options.leader_fallback_ns
+        self.has_given_way = True
+
+    def stated_delay_ms(self) -> int:
+        """Return how long this node would delay work as the leader, as its frames state it."""
+        return UNFIT_MS if self.has_given_way else min(self._delay_ns() // MILLISECOND_NS, UNFIT_MS)
 
     def _may_campaign(self) -> bool:
-        if not self._replica.is_voter or self._replica.now_ns() < self._abstains_until_ns:
-            return False
-        if not self._is_store_stalled():
-            return True
-        # H56: the sound nodes have had a whole timeout, and may be unable to win without this node's entries.
-        # As the leader it sends them these, and then hands over.
-        return self._has_refused_shorter_log and self._timeout_count >= 2
+        return self._replica.is_voter and self._replica.now_ns() >= self._abstains_until_ns
 
     def tick(self) -> None:
         """Start a pre-vote if the election timeout has passed. A node that may not campaign only forgets its leader."""
@@ -124,12 +126,16 @@ class Election:
         self._attempt += 1
         self._granted = {self._replica.self_id}
         log = self._replica.log
+        self._campaigns[self._replica.self_id] = log.term + 1, self._replica.now_ns()
         self._replica.record("started_pre_vote", log.last_index, attempt=self._attempt)
         frame = self._replica.frame(log.term)
         frame.pre_vote.next_term = log.term + 1
         frame.pre_vote.last_log_index = log.last.index
         frame.pre_vote.last_log_term = log.last.term
         frame.pre_vote.attempt = self._attempt
+        if self._timeout_count <= 2:
+            # Later it insists, because the quicker voter may be unable to win.
+            frame.pre_vote.delay_ms = self.stated_delay_ms()
         for member in self._replica.others:
             self._replica.send(member, frame)
         self._stand_if_won()
@@ -137,14 +143,16 @@ class Election:
     def on_pre_vote(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         """Answer a pre-vote request, without changing term or vote.
 
-        If the candidate's log is behind this follower's, shorten the own timeout, to run in its place.
+        If the candidate's log is behind this follower's, or it is far slower (H56), refuse and run in its place.
         """
         log = self._replica.log
         asked = frame.pre_vote
+        self._campaigns[member] = asked.next_term, self._replica.now_ns()
         is_current = (asked.last_log_term, asked.last_log_index) >= (log.last.term, log.last.index)
-        granted = (
-            asked.next_term > log.term and is_current and not self._core.is_leader and not self.hears_leader()
-        )
+        # H58: a vote that waits for a slow disk may still decide the running election, which a new one would end.
+        is_open = asked.next_term > log.term and log.is_vote_durable and not self._core.is_leader
+        is_better = is_open and self._is_better_than(asked)
+        granted = is_open and is_current and not is_better and not self.hears_leader()
         reply = self._replica.frame(log.term)
         reply.pre_vote_reply.granted = granted
         reply.pre_vote_reply.attempt = asked.attempt
@@ -155,14 +163,27 @@ class Election:
             next_term=asked.next_term,
         )
         self._replica.send(member, reply)
-        self._has_refused_shorter_log |= not is_current
-        if not is_current and self._core.leader not in (None, self._replica.self_id):
+        if is_better or (not is_current and self._core.leader not in (None, self._replica.self_id)):
             self._stand_in()
 
-    def _stand_in(self) -> None:
-        """Shorten the election timeout, because a node that lacks entries of this one has asked for pre-votes.
+    def _is_better_than(self, candidate: peer_pb2.PreVote) -> bool:
+        """Return whether this node could get the candidate's vote, and is far quicker.
 
-        That node, such as a deferred follower, cannot win. The leader's next frame restarts the whole timeout.
+        A slow node with a longer log is needed: as the leader it sends its entries, and then hands over.
+        """
+        last = self._replica.log.last
+        return (
+            (last.term, last.index) >= (candidate.last_log_term, candidate.last_log_index)
+            and self._may_campaign()
+            and is_far_quicker(
+                self.stated_delay_ms() * MILLISECOND_NS, than_ns=candidate.delay_ms * MILLISECOND_NS
+            )
+        )
+
+    def _stand_in(self) -> None:
+        """Shorten the election timeout, because a worse candidate has asked for pre-votes, such as a deferred follower.
+
+        The leader's next frame restarts the whole timeout.
         """
         options = self._replica.options
         from_ns = self._replica.now_ns()
@@ -186,6 +207,15 @@ class Election:
         if frame.pre_vote_reply.granted:
             self._granted.add(member)
             self._stand_if_won()
+
+    def has_won_after_timeout(self) -> bool:
+        """Return whether the leader that has just been elected began with a pre-vote. A transfer has none."""
+        if self._core.leader not in self._campaigns:
+            return False
+        term, asked_ns = self._campaigns[self._core.leader]
+        # A pre-vote that failed long ago was for the same term as a transfer now.
+        is_recent = self._replica.now_ns() - asked_ns < 2 * self._replica.options.leader_fallback_ns
+        return term == self._replica.log.term and is_recent
 
     def _stand_if_won(self) -> None:
         """Start the real election if a majority has granted the pre-vote."""

@@ -8,10 +8,11 @@ from operator import attrgetter
 from typing import cast
 
 from appliance.consensus.confirmations import Confirmations
-from appliance.consensus.core import Core, node_of
+from appliance.consensus.core import Core
 from appliance.consensus.deferral import Deferral
 from appliance.consensus.election import Election
 from appliance.consensus.events import EventLog
+from appliance.consensus.fitness import UNFIT_MS
 from appliance.consensus.flow import Flow
 from appliance.consensus.guard import Guard
 from appliance.consensus.link_trial import LinkTrial
@@ -24,7 +25,6 @@ from appliance.consensus.promises import Promises
 from appliance.consensus.reads import ReadDone, Reads
 from appliance.consensus.replica import Replica, Send
 from appliance.consensus.slow_link import SlowLink
-from appliance.consensus.slow_store import SlowStore
 from appliance.errors import ConditionFailed, NoLeader
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.model import Configuration, MemberId, Position, Role
@@ -67,8 +67,8 @@ class Engine:
         on_configured: Callable[[], None],
         on_confirmed: Callable[[], None],
         schedule_tick: Callable[[int], None],
-        store_stalled_ns: Callable[[], int],
-        slowest_store_step_ns: Callable[[], int],
+        delay_ns: Callable[[], int],
+        may_take_over: Callable[[int], bool],
         options: ConsensusOptions,
         clock: Clock,
         rng: random.Random,
@@ -86,11 +86,8 @@ class Engine:
             Confirmations(options.heartbeat_ns),
         )
         self._promises = Promises(self._replica)
-        self._slow_store = SlowStore(self._replica, store_stalled_ns, slowest_store_step_ns)
         link_trial = LinkTrial(self._replica, send_bulk)
-        self._guard = Guard(
-            self._replica, self._promises, self._slow_store, link_trial, self._snapshot_needed
-        )
+        self._guard = Guard(self._replica, self._promises, may_take_over, link_trial, self._snapshot_needed)
         self._report_snapshot_needed = on_snapshot_needed
         self._on_configured = on_configured
         self._schedule_tick = schedule_tick
@@ -103,7 +100,7 @@ class Engine:
             apply=apply,
             on_state_changed=self._on_state_changed,
         )
-        self._election = Election(self._replica, self._core, self._slow_store.is_stalled)
+        self._election = Election(self._replica, self._core, delay_ns)
         self._reads = Reads(self._replica, self._core, on_confirmed)
         self._flow = Flow(self._replica, self._core, self._reschedule, self._guard.send_probe)
         self._overtaking = Overtaking(self._replica, self._reads, send_bulk)
@@ -155,6 +152,9 @@ class Engine:
         """Return whether this leader's NO_OP is committed and applied: only then is its state the cluster's."""
         return self.is_leader and self.applied_index >= self._core.noop_index > 0
 
+    def has_leader_won_after_timeout(self) -> bool:
+        return self._election.has_won_after_timeout()
+
     def uncommitted_ns(self) -> int:
         """Return for how long this leader has had entries to commit, and has committed none."""
         if not self.is_leader or self.commit_index == self._replica.log.last_index:
@@ -163,6 +163,13 @@ class Engine:
 
     def match_index(self, member: MemberId) -> int:
         return self._core.match_index(member)
+
+    def delay_of(self, follower: MemberId) -> int | None:
+        """Return the nanoseconds by which a follower says that it delays work. None for versions before 0.8.0."""
+        progress = self._replica.followers[follower]
+        has_answered = progress.commit_index is not None
+        delay_ms = progress.delay_ms if has_answered else UNFIT_MS
+        return None if delay_ms is None else delay_ms * MILLISECOND_NS
 
     def is_connected(self, member: MemberId) -> bool:
         return member in self._replica.connected
@@ -357,7 +364,12 @@ class Engine:
         Return True if the caller should call `tick` now.
         """
         self._commit_began_ns = None
-        self._replica.log.made_durable(sequence)
+        log = self._replica.log
+        was_vote_durable = log.is_vote_durable
+        log.made_durable(sequence)
+        if log.is_vote_durable and not was_vote_durable:
+            # H58: the votes and requests of this term leave only now, and need their time.
+            self._election.postpone()
         self._guard.on_durable()
         if self.is_leader:
             return not self._guard.waits_for_acks
@@ -464,7 +476,7 @@ class Engine:
         connected = [member for member in self._replica.others if member in self._replica.connected]
         return sorted(connected, key=lambda member: (self._core.match_index(member), member), reverse=True)
 
-    def transfer(self, follower: MemberId) -> None:
+    def transfer(self, follower: MemberId, *, reason: str = "", store_stalled_ns: int = 0) -> None:
         """Transfer leadership to a follower by TimeoutNow. The caller stops proposing and waits for the outcome (H22).
 
         Raises ConditionFailed while the follower has not acknowledged the whole log.
@@ -472,7 +484,12 @@ class Engine:
         self._deferral.suspend()
         if self._core.match_index(follower) != self._replica.log.last_index:
             raise ConditionFailed("the follower has not acknowledged the whole log yet; try again")
-        self._core.transferLeadership(node=node_of(follower))
+        replica = self._replica
+        frame = replica.frame(replica.log.term)
+        frame.timeout_now.store_stalled_nano = store_stalled_ns
+        attributes = {"reason": reason} if reason else {}
+        replica.record("asked_to_take_over", replica.log.last_index, follower, **attributes)
+        replica.send(follower, frame)
 
     # snapshots -------------------------------------------------------------------------------------------
 
@@ -568,12 +585,9 @@ class Engine:
             self._election.postpone()
 
     def _check_pace(self) -> None:
-        """Overtake late frames and give way if link or store fail, once per heartbeat. Call just before a round."""
-        if not self._overtaking.is_due():
-            return
-        self._slow_link.sample(self._overtaking.send_heartbeats(self.commit_index))
-        if self._slow_store.is_stalled():
-            self._slow_store.ask_for_successor()
+        """Overtake late frames and give way if the link fails, once per heartbeat. Call it just before a round."""
+        if self._overtaking.is_due():
+            self._slow_link.sample(self._overtaking.send_heartbeats(self.commit_index))
 
     def _has_skipped_followers(self) -> bool:
         """Return whether PySyncObj skips a follower, which is paused, or waits for a snapshot or for old entries."""
@@ -603,5 +617,7 @@ class Engine:
         self._uncommitted_since_ns = self._replica.now_ns()
         if _ROLES[old] is Role.LEADER:
             self._election.in_contact()
+        if _ROLES[new] is Role.LEADER:
+            self._election.has_given_way = False
         if new != 1:
             self._election.postpone()

@@ -19,7 +19,6 @@ from appliance.consensus.reads import Reads
 from appliance.consensus.reconcile import Accepted, Rejected, contradicts, reconcile
 from appliance.consensus.replica import Replica
 from appliance.consensus.slow_link import SlowLink
-from appliance.consensus.slow_store import SlowStore
 from appliance.errors import Diverged
 from appliance.model import MemberId, Position, hex_id
 from appliance.state.term_ends import lacks
@@ -67,13 +66,13 @@ class Guard:
         self,
         replica: Replica,
         promises: Promises,
-        slow_store: SlowStore,
+        may_take_over: Callable[[int], bool],
         link_trial: LinkTrial,
         on_snapshot_needed: Callable[[MemberId], None],
     ) -> None:
         self._replica = replica
         self._promises = promises
-        self._slow_store = slow_store
+        self._may_take_over = may_take_over
         self._link_trial = link_trial
         self._on_snapshot_needed = on_snapshot_needed
         self._voters_for_me: set[MemberId] = set()
@@ -153,11 +152,6 @@ class Guard:
             frame.vote.SetInParent()
             self._replica.record("granted_vote", self._replica.log.last_index, member)
             self._promises.make(member, frame)
-        elif kind == "timeout_now":
-            frame = self._replica.frame(message["term"])
-            frame.timeout_now.SetInParent()
-            self._replica.record("asked_to_take_over", self._replica.log.last_index, member)
-            self._replica.send(member, frame)
         else:
             raise AssertionError(f"PySyncObj sent {kind}, which is never asked of it (H9, H14)")
 
@@ -224,6 +218,7 @@ class Guard:
         assert verdict is not None, "an answer without a question"
         frame = self._replica.frame(self._replica.log.term)
         answer = frame.append_entries_reply
+        answer.delay_ms = self.election.stated_delay_ms()
         if isinstance(verdict, Rejected):
             answer.next_index = verdict.next_index
             self._replica.record("rejected", verdict.next_index, member)
@@ -291,7 +286,7 @@ class Guard:
             case "pre_vote_reply":
                 self.election.on_pre_vote_reply(member, frame)
             case "timeout_now":
-                if self._replica.is_voter and self._slow_store.may_take_over(frame.timeout_now):
+                if self._replica.is_voter and self._may_take_over(frame.timeout_now.store_stalled_nano):
                     self.core.receive(member, {"type": "timeout_now", "term": frame.term})
             case "stale_term":
                 self.follow_term(member, frame.term)
@@ -470,6 +465,7 @@ class Guard:
         frame = self._replica.frame(self._replica.log.term)
         frame.heartbeat_reply.round = round_number
         frame.heartbeat_reply.commit_index = self.core.raftCommitIndex
+        frame.heartbeat_reply.delay_ms = self.election.stated_delay_ms()
         self._replica.send(member, frame)
 
     # candidate -------------------------------------------------------------------------------------------
@@ -498,7 +494,7 @@ class Guard:
             answer = frame.heartbeat_reply
             self.core.heard(member)
             if not answer.is_overtaking:
-                self._replica.followers[member].note_live_answer(answer.commit_index, answer.round)
+                self._replica.followers[member].note_live_answer(answer)
             self.reads.echoed(member, answer.round)
         else:
             self.overtaking.deny_leadership(member)
@@ -517,7 +513,7 @@ class Guard:
         progress = self._replica.followers[member]
         is_backlog_held = progress.is_probing and progress.window.is_paused
         progress.is_probing = False
-        progress.note_live_answer(answer.commit_index, answer.round)
+        progress.note_live_answer(answer)
         self.reads.echoed(member, answer.round)
         if answer.success:
             # With its first watcher, the entry that it acknowledges may be committed already, and not announced.

@@ -50,6 +50,7 @@ class _InFlight(Struct):
     sequence: int
     last_index: int
     term: int
+    vote: MemberId | None
 
 
 class _Pending(Struct):
@@ -106,6 +107,7 @@ class LogImage:
 
         self.durable_index = self.last_index
         self.durable_term = self.term
+        self._durable_vote = self.vote
         self._pending = _Pending()
         self._peers: dict[MemberId, PeerMemory] | None = None
         self._in_flight: deque[_InFlight] = deque()
@@ -209,6 +211,11 @@ class LogImage:
         """The sequence number of the batch that must be durable before an ack or vote for the current state is sent."""
         return self._taken + 1 if self.has_queued else self._taken
 
+    @property
+    def is_vote_durable(self) -> bool:
+        """Whether the present term and vote are on disk."""
+        return self.durable_term == self.term and self._durable_vote == self.vote
+
     def remember_peers(self, peers: dict[MemberId, PeerMemory]) -> None:
         """Queue this node's records of its peers for the next batch, without causing a disk commit for them."""
         self._peers = dict(peers)
@@ -232,7 +239,7 @@ class LogImage:
             self._peers = None
         self._pending = _Pending()
         self._taken += 1
-        self._in_flight.append(_InFlight(self._taken, self.last_index, self.term))
+        self._in_flight.append(_InFlight(self._taken, self.last_index, self.term, self.vote))
         return self._taken, operations
 
     def made_durable(self, sequence: int) -> None:
@@ -241,6 +248,7 @@ class LogImage:
             batch = self._in_flight.popleft()
             self.durable_sequence = batch.sequence
             self.durable_term = batch.term
+            self._durable_vote = batch.vote
             self.durable_index = max(self.durable_index, batch.last_index)
         self.high_index = max(self.high_index, self.durable_index)
 

@@ -7,6 +7,7 @@ from collections import deque
 from msgspec import Struct, field
 
 from appliance.model import Position
+from raftberry.internal.v1 import peer_pb2
 
 
 class Window(Struct):
@@ -60,6 +61,9 @@ class Progress(Struct):
     has_watchers: bool = False
     """Whether its last ack on the present link said that clients watch for changes."""
 
+    delay_ms: int | None = None
+    """How long it delays work, by its last answer on the present link. Versions before 0.8.0 do not say."""
+
     echoed_round: int = 0
     """The latest ReadIndex round that it has echoed in this term, on either lane."""
 
@@ -75,13 +79,14 @@ class Progress(Struct):
     window: Window = field(default_factory=Window)
     link: LinkUse = field(default_factory=LinkUse)
 
-    def note_live_answer(self, commit_index: int, round_number: int) -> None:
-        self.commit_index = commit_index
-        self.live_echoed_round = max(round_number, self.live_echoed_round)
+    def note_live_answer(self, answer: peer_pb2.AppendEntriesReply | peer_pb2.HeartbeatReply) -> None:
+        self.commit_index = answer.commit_index
+        self.live_echoed_round = max(answer.round, self.live_echoed_round)
+        self.delay_ms = answer.delay_ms if answer.HasField("delay_ms") else None
 
     def forget_link(self) -> None:
         """Forget what the follower has said of itself, since it may restart before the next link."""
-        self.commit_index = None
+        self.commit_index = self.delay_ms = None
         self.is_probing = True
         self.has_watchers = False
 

@@ -35,6 +35,7 @@ from appliance.replication.membership.catch_up import CatchUp
 from appliance.replication.membership.changes import ChangeDone, Changes
 from appliance.replication.membership.contacts import Contacts
 from appliance.replication.membership.divergence import DivergenceCheck
+from appliance.replication.membership.elections import RecentElections
 from appliance.replication.membership.feature_levels import Levels
 from appliance.replication.membership.handover import Handover
 from appliance.replication.membership.hello import HelloExchange, removal_of
@@ -64,6 +65,7 @@ from appliance.replication.upkeep.backpressure import Backpressure
 from appliance.replication.upkeep.housekeeping import Housekeeping
 from appliance.replication.upkeep.retained_log import RetainedLog
 from appliance.replication.upkeep.store_writer import StoreWriter
+from appliance.replication.upkeep.work_delay import WorkDelay
 from appliance.replication.workers import Workers
 from appliance.replication.writes.group_commit import GroupCommit
 from appliance.replication.writes.outcome import Done
@@ -178,6 +180,7 @@ class NodeCore:
         """Build what consensus and writes ask about store, log and space. The upkeep drives these parts."""
         self._store_writer = StoreWriter(self)
         self.backpressure = Backpressure(self, self._store_writer)
+        self.work_delay = WorkDelay(self, self.backpressure, self._store_writer)
         with self.store.snapshot() as reader:
             stored = reader.get("meta", DISK_KEY)
         kept = KeptSize(self.me.member_id, stored, self.store.size_bytes(), self.log.last_index)
@@ -206,13 +209,14 @@ class NodeCore:
             on_configured=partial(self.scheduler.emit, Event.MEMBERS),
             on_confirmed=partial(self.scheduler.emit, Event.CONFIRMED),
             schedule_tick=self._consensus_job.reschedule,
-            store_stalled_ns=self.backpressure.stalled_ns,
-            slowest_store_step_ns=self._store_writer.slowest_ns,
+            delay_ns=self.work_delay.stated_ns,
+            may_take_over=self.work_delay.may_take_over,
             options=self.consensus_options,
             clock=self.clock,
             rng=rng,
             events=self.events,
         )
+        self.elections = RecentElections(self.engine, self.clock)
         self._announcement_job = self.scheduler.add(self.engine.announce_commit, Priority.ANNOUNCEMENT)
         self.pipeline = CommitPipeline(
             self.engine,
@@ -304,7 +308,7 @@ class NodeCore:
         self.retention = RetentionKeeper(self, self._space, retention_work, reclaim, self.forward_hold)
 
     def _build_membership(self) -> None:
-        self.handover = Handover(self, self.housekeeping)
+        self.handover = Handover(self, self.housekeeping, self.work_delay, self.catch_up.has_caught_up)
         self.levels = Levels(self, self._state_options.feature_level_max)
         self.changes = Changes(
             self, self.handover.begin, self.levels, first_number=self._first_request_number
@@ -521,6 +525,7 @@ class NodeCore:
         if self.peer_history.observe(frame):
             # No entry of a peer's new boot may reach the disk before the memory of that boot.
             self.log.remember_peers(self.peer_history.memory())
+            self.elections.note_start_of_peer()
         if not is_overtaking(frame):
             self.heard_ns[member] = self.clock.monotonic_ns()
             self.catch_up.on_frame_complete(member)
@@ -610,6 +615,7 @@ class NodeCore:
         is_apply_held = self.backpressure.holds_apply
         engine.hold_apply(is_held=is_apply_held)
         engine.tick()
+        self.work_delay.note_tick()
         if is_apply_held:
             self._consensus_job.wake_on(Event.STORAGE)
         if engine.applied_index != applied_index:
@@ -632,6 +638,7 @@ class NodeCore:
         leadership = self.engine.leader, self.engine.term, self.engine.has_committed_in_term
         if leadership != self._leadership:
             self._leadership = leadership
+            self.elections.note_leader()
             self.scheduler.emit(Event.LEADERSHIP)
 
     def _add_peer_memory(self) -> None:

@@ -12,6 +12,7 @@ from appliance.replication.identity import Self
 from appliance.replication.isolated_jobs import IsolatedJobs
 from appliance.replication.membership.contacts import Contacts
 from appliance.replication.options import NodeOptions
+from appliance.replication.pipeline import CommitPipeline
 from appliance.replication.scheduler import Scheduler
 from appliance.replication.snapshots.receiver import SnapshotReceiver
 from appliance.replication.snapshots.sender import SnapshotSender
@@ -41,6 +42,7 @@ class NodeParts(Protocol):
     store: Store
     log: LogImage
     engine: Engine
+    pipeline: CommitPipeline
     events: EventLog
     contacts: Contacts
     writes: WritePath

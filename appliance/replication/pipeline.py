@@ -16,9 +16,18 @@ from appliance.replication.scheduler import Event, Priority, Scheduler
 from appliance.replication.workers import Workers
 from appliance.storage.journal import Journal
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 
 _LATENCIES_KEPT = 256
 """The status shows the median and maximum of so many commits. More would hide a change of the disk for longer."""
+
+_AVERAGED_COMMITS = 20
+_AVERAGED_NS_MAX = 2 * SECOND_NS
+"""The length of the moving average, and the cap of a commit in it. The pause of a healthy SD card, of five seconds in
+one commit or several, must not make a node slow. Eight commits of 1.5 s do."""
+
+_HEALTHY_BYTES_PER_SECOND = 2 * MIB
+"""The rate of a cheap SD card. The time that an import's large entries take at this rate counts as no delay."""
 
 BACKLOG_BYTES_MAX = 256 * MIB
 """The most log that a follower stores ahead of applying it. Its leader may have gigabytes for it, which would fill its
@@ -60,6 +69,16 @@ class CommitPipeline:
 
         self._applied_bytes = 0
 
+        self._stored_bytes = 0
+        """The log's `appended_bytes` when the latest commit began."""
+
+        self._allowed_ns = 0
+        """The time that the size of that commit explains."""
+
+        self._latest_ns = 0
+        self.average_ns = 0
+        """The moving average of the time that a commit takes beyond what its size explains."""
+
         self.latencies_ns: deque[int] = deque(maxlen=_LATENCIES_KEPT)
         self.durations = Histogram(COMMIT_BOUNDS_NS)
 
@@ -70,6 +89,10 @@ class CommitPipeline:
     def busy_ns(self) -> int:
         """Return the time that the running commit has taken so far. 0 if none is running."""
         return 0 if self._began_ns is None else self._clock.monotonic_ns() - self._began_ns
+
+    def latest_or_average_ns(self) -> int:
+        """Return the largest of `average_ns`, and the same time of the last commit and of the running one."""
+        return max(self.average_ns, self._latest_ns, self.busy_ns() - self._allowed_ns)
 
     def _flush(self) -> None:
         """Write all queued changes of the log as one transaction, on the committer thread, unless one is running."""
@@ -86,6 +109,9 @@ class CommitPipeline:
         self._extend_backlog()
         self._before_commit()
         sequence, operations = self._log.take_batch()
+        size_bytes = self._log.appended_bytes - self._stored_bytes
+        self._stored_bytes += size_bytes
+        self._allowed_ns = size_bytes * SECOND_NS // _HEALTHY_BYTES_PER_SECOND
         self._began_ns = self._clock.monotonic_ns()
         self._engine.commit_began()
         self._workers.write(
@@ -119,6 +145,8 @@ class CommitPipeline:
         took_ns = self._clock.monotonic_ns() - self._began_ns
         self.latencies_ns.append(took_ns)
         self.durations.observe(took_ns)
+        self._latest_ns = min(max(took_ns - self._allowed_ns, 0), _AVERAGED_NS_MAX)
+        self.average_ns += (self._latest_ns - self.average_ns) // _AVERAGED_COMMITS
         self._began_ns = None
         self._on_committed(self._engine.commit_finished(sequence))
         if self._is_commit_due():

@@ -163,7 +163,8 @@ def test_an_idle_follower_notes_heartbeats_without_a_tick_and_answers_every_seco
         made.run_for(20 * 151)
         assert frames(made) == {"heartbeat": 40, "heartbeat_reply": 20}
         assert of_follower.keys() == {"CatchUp._sample", "ClockExchange._step", "NodeProblems._step"}
-        assert of_leader.keys() - of_follower.keys() == {"NodeCore._tick"}
+        assert of_leader.keys() - of_follower.keys() == {"NodeCore._tick", "Handover._hand_over_if_unfit"}
+        assert of_leader["Handover._hand_over_if_unfit"] <= 3
         assert of_leader["NodeCore._tick"] == 20
         ages_ns = [made.clock.now_ns - one.core.engine.confirmed_ns() for one in made.machines.values()]
         assert max(ages_ns) < leader.core.consensus_options.election_timeout_min_ns

@@ -54,6 +54,9 @@ class DiskSpeed(Struct):
     store_stalled_until_ns: int = 0
     """The same for writes of the store alone. The journal goes on beside them."""
 
+    journal_extra_ns: int = 0
+    """The time that each commit of the journal takes longer, as on a worn card. The store keeps its speed."""
+
     slow_until_ns: int = 0
     slow_factor: int = 1
 
@@ -121,9 +124,10 @@ class SimWorkers:
             if any((other.name, job.name) != ("store", "journal") for other in self._running):
                 return
             self._running.append(self._queue.popleft())
-            self._schedule.after(
-                self._speed.draw_ns(self._rng, self._schedule.now_ns), partial(self._finish, job)
-            )
+            duration_ns = self._speed.draw_ns(self._rng, self._schedule.now_ns)
+            if job.name == "journal":
+                duration_ns += self._speed.journal_extra_ns
+            self._schedule.after(duration_ns, partial(self._finish, job))
 
     def finish_in_kernel(self) -> None:
         """Complete the running jobs although their process dies: the kernel has them, so they become durable."""

@@ -164,6 +164,9 @@ class Household:
         self.is_resting = False
         """True while the sensor writes nothing."""
 
+        self.on_served: Callable[[Machine], None] = lambda _: None
+        """Called with the machine that has acknowledged an operation."""
+
     def start(self) -> None:
         """Set the alarms as soon as a node accepts them, then let the sensor write."""
         self._set([set_alarm_target(TARGET), *map(set_alarm, (HOT, QUIET, SPIKE))], self._begin)
@@ -186,6 +189,12 @@ class Household:
             lambda: self.is_stopped or self.is_resting,
         )
         self._set([set_policy(POLICY), set_alarm(SHAKING)], fan.upload)
+
+    def resume(self, phases: tuple[str, ...]) -> None:
+        """Let the stopped sensor write again, in these phases."""
+        self.phases = phases
+        self.is_stopped = False
+        self._write()
 
     def end_reminders(self) -> None:
         """Delete the alarm that repeats, so that the cluster comes to rest."""
@@ -285,6 +294,8 @@ class Household:
             nonlocal is_told
             if not is_told:
                 is_told = True
+                if isinstance(outcome, OperationResult):
+                    self.on_served(process.machine)
                 done(outcome)
 
         def submit() -> None:

@@ -32,6 +32,7 @@ from tests.simulation.failure import require
 from tests.simulation.lmdb_disk import open_disk
 from tests.simulation.ring_disk import RingDisk
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, Action, MachineClock, Schedule
+from tests.simulation.slow_apply import SlowApply
 from tests.simulation.wakeups import WakeupCheck
 from tests.storage.memory import MemoryDisk
 
@@ -204,6 +205,7 @@ class Process:
         self._schedule = machine.schedule
         self.workers = SimWorkers(self, machine.schedule, machine.rng, machine.speed)
         self.run_count = 0
+        self._slow_apply: SlowApply | None = None
 
     def begin(self) -> None:
         machine = self.machine
@@ -311,6 +313,12 @@ class Process:
     def pause(self) -> None:
         """Stop the process, as SIGSTOP does."""
         self.is_paused = True
+
+    def set_apply_time(self, entry_ns: int) -> None:
+        """Let each entry take this time to apply. 0 is the usual speed."""
+        if self._slow_apply is None:
+            self._slow_apply = SlowApply(self.core, self._schedule, self.call, entry_ns)
+        self._slow_apply.entry_ns = entry_ns
 
     def was_paused_within(self, duration_ns: int) -> bool:
         """Return whether the process is paused, or was within the last `duration_ns`."""

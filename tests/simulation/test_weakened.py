@@ -1,4 +1,4 @@
-"""A leader with a failing link or store gives way to a better node, and only to a better one (H55, H56)."""
+"""A leader with a slow link, disk or apply gives way to a better node, and only to a better one (H55, H56)."""
 
 import random
 from collections import Counter
@@ -11,9 +11,9 @@ from appliance import features
 from appliance.consensus import slow_link
 from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.slow_link import SlowLink
-from appliance.consensus.slow_store import SlowStore
 from appliance.model import MemberId
 from appliance.node.status.waiting_writes import waiting_problem
+from appliance.replication.membership.handover import Handover
 from appliance.replication.upkeep.backpressure import Backpressure
 from appliance.replication.writes import forwarding
 from appliance.replication.writes.write_path import WritePath
@@ -25,6 +25,7 @@ from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import Stage, calm_world, finish, leader_of, process_of, stage, stop_clients
 from tests.simulation.weakened import Weakness, run_weakened
+from tests.simulation.world import Mode
 
 
 def elections_while_weakened(weakness: Weakness, who: str, size: int = 3) -> int:
@@ -44,6 +45,29 @@ def test_a_weak_leader_is_replaced(weakness: Weakness) -> None:
     assert elections_while_weakened(weakness, "leader") == 1
 
 
+def alarms_while_the_leader_is_weak(weakness: Weakness) -> None:
+    with calm_world(is_tiny=False, mode=Mode.ALARMS) as world:
+        world.run_for(3 * SECOND_NS)
+        stop_clients(world)
+        assert world.alarms is not None
+        world._settle_alarms(world.alarms)
+        run_weakened(world, world.machines, [leader_of(world)], weakness, random.Random(1))
+        finish(world)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("weakness", [Weakness.SLOW_JOURNAL, Weakness.SLOW_APPLY])
+def test_alarms_are_sent_although_the_leader_was_slow(weakness: Weakness) -> None:
+    alarms_while_the_leader_is_weak(weakness)
+
+
+@pytest.mark.long
+def test_the_checks_notice_alarms_that_wait_for_apply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Handover, "_attempt", lambda *_: None)
+    with pytest.raises(CheckFailed, match="healthy_majority_alarms"):
+        alarms_while_the_leader_is_weak(Weakness.SLOW_APPLY)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("weakness", Weakness)
 @pytest.mark.parametrize(("who", "size", "count"), [("follower", 3, 0), ("all", 3, 0), ("both", 5, 1)])
@@ -57,7 +81,10 @@ def test_only_a_sound_node_takes_over(weakness: Weakness, who: str, size: int, c
     [
         (SlowLink, "sample", Weakness.SLOW_SENDING, "leader", "healthy_majority_commits"),
         (SlowLink, "sample", Weakness.SLOW_RECEIVING, "leader", "healthy_majority_commits"),
-        (SlowStore, "ask_for_successor", Weakness.HUNG_STORE, "leader", "healthy_majority_commits"),
+        (Handover, "_attempt", Weakness.HUNG_STORE, "leader", "healthy_majority_commits"),
+        (Handover, "_attempt", Weakness.SLOW_JOURNAL, "leader", "healthy_majority_commits"),
+        (Handover, "slow_for_ns", Weakness.SLOW_APPLY, "leader", "slow_leader_is_told"),
+        (Handover, "slow_for_ns", Weakness.SLOW_JOURNAL, "all", "slow_leader_is_told"),
         (WritePath, "delayed_ns", Weakness.SLOW_SENDING, "all", "waiting_is_told"),
     ],
 )
@@ -214,17 +241,16 @@ def test_equally_slow_stores_that_stall_in_turn_keep_their_leader() -> None:
         assert election_count(s) == 0
 
 
-def test_a_node_whose_store_is_stalled_neither_campaigns_nor_takes_over() -> None:
+def test_a_node_whose_store_is_stalled_does_not_take_over_but_leads_if_no_other_can() -> None:
     with led_stage() as s:
         leader, *followers = s.nodes
         stall_stores(s, followers, 10)
         s.wait(4_500)
         s.hand_over(leader, followers[0])
         s.wait(100)
-        s.crash(leader)
-        s.wait(4_000)
         assert election_count(s) == 0
-        s.until(lambda: election_count(s) == 1, "elected")
+        s.crash(leader)
+        s.until(lambda: election_count(s) == 1, "elected", within_ms=1_500)
 
 
 @pytest.mark.parametrize("size", [3, 5])

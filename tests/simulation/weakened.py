@@ -1,7 +1,7 @@
 """A lasting weakness of some voters under a steady load. The other faults end before a cluster would heal itself.
 
-Two rules are checked. While a majority is healthy, its writes commit within a bound. While a node's writes do not, a
-problem says so. And whoever is weak, leadership does not circle.
+While a majority is healthy, its writes commit and alarms are sent within a bound. While a node's writes do not commit,
+or a slow node leads, a problem says so. And whoever is weak, leadership does not circle.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from appliance.node.status.leader_problems import slow_leader_problem
 from appliance.node.status.waiting_writes import waiting_problem
 from appliance.state import OperationResult
 from appliance.state.operations import put_key
 from appliance.times.nanoseconds import TIME_MAX
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.history import Attempted
-from tests.simulation.node import Machine
+from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.workload import KEYS, Client, Sent
 
@@ -29,7 +30,13 @@ STEP_NS = 250 * MILLISECOND_NS
 
 LOAD_BITS_PER_SECOND = 100_000
 WEAK_BITS_PER_SECOND = 40_000
-PROMPT_NS = 2 * SECOND_NS
+SLOW_JOURNAL_NS = 1_500 * MILLISECOND_NS
+"""Below the time after which a leader steps down."""
+
+SLOW_APPLY_NS = 700 * MILLISECOND_NS
+"""The time for one entry, in which the load adds several."""
+
+PROMPT_NS = SLOW_JOURNAL_NS - 100 * MILLISECOND_NS
 HEALED_WITHIN_NS = 20 * SECOND_NS
 """The longest time without a prompt write at a node of a healthy majority."""
 
@@ -41,6 +48,8 @@ class Weakness(Enum):
     SLOW_SENDING = auto()
     SLOW_RECEIVING = auto()
     HUNG_STORE = auto()
+    SLOW_JOURNAL = auto()
+    SLOW_APPLY = auto()
 
 
 class _Sensor(Client):
@@ -67,6 +76,39 @@ class _Sensor(Client):
             self.served_promptly_ns = self.served_ns
 
 
+class _AlarmWatch:
+    """Lets the household's alarms begin and end, and notes how recent the newest message on the phone is."""
+
+    def __init__(self, world: World, sensors: Sequence[_Sensor]) -> None:
+        self._world = world
+        self._sensors = sensors
+        self._logged_ns: dict[int, int] = {}
+        """When each event was first seen on any node."""
+
+        self._told_ns = world.schedule.now_ns
+        self._earlier = set(world.phone.received)
+        world.household.on_served = self._note_served
+        world.household.resume(("good", "bad", "restless"))
+
+    def _note_served(self, machine: Machine) -> None:
+        """Count the household's writes too, since the node's problem ends with any caller's success."""
+        for sensor in self._sensors:
+            if sensor.machine is machine:
+                sensor.served_ns = self._world.schedule.now_ns
+
+    def check(self) -> None:
+        world = self._world
+        now_ns = world.schedule.now_ns
+        for machine in world.machines:
+            if machine.process is not None:
+                for number in machine.process.core.state.alarms.events.by_id:
+                    self._logged_ns.setdefault(number, now_ns)
+        for number in world.phone.received.keys() - self._earlier:
+            self._told_ns = max(self._told_ns, self._logged_ns.get(number, 0))
+        if now_ns - self._told_ns > HEALED_WITHIN_NS:
+            raise CheckFailed("healthy_majority_alarms", f"no recent alarm was sent; {world.describe()}")
+
+
 def run_weakened(
     world: World, voters: Sequence[Machine], weak: Sequence[Machine], weakness: Weakness, rng: random.Random
 ) -> None:
@@ -79,6 +121,7 @@ def run_weakened(
         world.clients.append(sensors[-1])
     for machine in weak:
         _weaken(world, machine, weakness)
+    alarms = _AlarmWatch(world, sensors) if world.alarms is not None and has_majority else None
     term_count = len(world.raft.leaders)
     # Readings fill the memory, and large values the links.
     kinds = ["write"] * (1 + 4 // len(voters)) if weakness is Weakness.HUNG_STORE else ["put"]
@@ -89,6 +132,11 @@ def run_weakened(
         world.run_for(STEP_NS)
         for sensor in sensors:
             _check(world, sensor, must_commit=has_majority and sensor.machine not in weak)
+        if alarms is not None:
+            alarms.check()
+    if weakness in (Weakness.SLOW_JOURNAL, Weakness.SLOW_APPLY) and (leader := world.leader()) in weak:
+        is_told = bool(slow_leader_problem(_process_of(leader).core))
+        require(is_told, "slow_leader_is_told", world.describe())
     election_count = len(world.raft.leaders) - term_count
     require(
         election_count <= len(weak), "leadership_rests", f"{election_count} new leaders; {world.describe()}"
@@ -96,7 +144,8 @@ def run_weakened(
     world.counts["weakened_leader_replaced"] += election_count
     world.network.uplinks.lift_limits()
     for machine in weak:
-        machine.speed.store_stalled_until_ns = 0
+        machine.speed.store_stalled_until_ns = machine.speed.journal_extra_ns = 0
+        _process_of(machine).set_apply_time(0)
 
 
 def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
@@ -108,6 +157,16 @@ def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
             world.network.uplinks.receiving_rates[machine.station] = WEAK_BITS_PER_SECOND
         case Weakness.HUNG_STORE:
             machine.speed.store_stalled_until_ns = TIME_MAX
+        case Weakness.SLOW_JOURNAL:
+            machine.speed.journal_extra_ns = SLOW_JOURNAL_NS
+        case Weakness.SLOW_APPLY:
+            _process_of(machine).set_apply_time(SLOW_APPLY_NS)
+
+
+def _process_of(machine: Machine | None) -> Process:
+    assert machine is not None
+    assert machine.process is not None
+    return machine.process
 
 
 def _check(world: World, sensor: _Sensor, *, must_commit: bool) -> None:
@@ -122,7 +181,6 @@ def _check(world: World, sensor: _Sensor, *, must_commit: bool) -> None:
 
 def _shows_outage(machine: Machine) -> bool:
     """Return whether the node's status has `writes_waiting` or `no_majority`."""
-    assert machine.process is not None
-    core = machine.process.core
+    core = _process_of(machine).core
     unconfirmed_ns = core.clock.monotonic_ns() - (core.engine.confirmed_ns() or 0)
     return unconfirmed_ns > core.consensus_options.leader_fallback_ns or bool(waiting_problem(core))

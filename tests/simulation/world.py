@@ -334,7 +334,7 @@ class World:
                 self.run_for(SECOND_NS)
             self.heal()
             self.check_end()
-            if may_go_on and self.plan.mode is Mode.PLAIN and self.plan.seed % WEAKENED_EVERY == 0:
+            if may_go_on and self.plan.mode in Mode.ALARMS and self.plan.seed % WEAKENED_EVERY == 0:
                 self._weaken()
         return self.report()
 
@@ -345,6 +345,8 @@ class World:
         leaders = [machine for machine in voters if machine is self.leader()]
         weak = rng.choice((leaders, leaders, rng.sample(voters, (len(voters) - 1) // 2), voters))
         run_weakened(self, voters, weak, rng.choice(list(Weakness)), rng)
+        if self.alarms is not None:
+            self._settle_alarms(self.alarms)
         self._rest(HEAL_NS_MAX)
         self.check_data()
 

@@ -13,6 +13,7 @@ from appliance.node.reads.watches import Watches
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.catch_up_problems import catch_up_problems, catch_up_status
 from appliance.node.status.device_problems import device_problems
+from appliance.node.status.leader_problems import elections_problem, slow_leader_problem
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.snapshot_room import snapshot_failed_problem, snapshot_room_problem
@@ -148,6 +149,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
         yield core.replicas.without_majority() or Problem("no_majority", text)
     else:
         yield Problem("writes_waiting", waiting_problem(core))
+        yield Problem("slow_leader", slow_leader_problem(core))
+    yield Problem("frequent_elections", elections_problem(core))
     yield Problem("two_clusters", core.superseding.problem())
     for name, text in core.superseding.left_behind().items():
         yield Problem("readings_left_behind", text, subject=name)

@@ -1,57 +1,141 @@
-"""The core's part in a transfer of leadership (Raft thesis, 3.10; H22). transfer.py repeats it as needed.
+"""Transfers leadership (Raft thesis, 3.10; H22) if the leader is unfit (H56), or as often as transfer.py asks.
 
 Invariant: during a transfer nothing new is proposed or forwarded. Loop thread only.
 """
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from appliance.consensus.fitness import FELT_DELAY_NS, UNFIT_MS, is_far_quicker
+from appliance.consensus.slow_link import HANDOVERS_PER_HOUR_MAX
 from appliance.errors import ConditionFailed, NoLeader, NotApplied
 from appliance.model import MemberId
 from appliance.replication.parts import NodeParts
 from appliance.replication.scheduler import Event
 from appliance.replication.space.texts import refusal_text
 from appliance.replication.upkeep.housekeeping import Housekeeping
-from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.replication.upkeep.work_delay import Cause, WorkDelay
+from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
-FULL_DISK_RETRY_NS: Final = 10 * SECOND_NS
-"""The time between two attempts of a leader with a full disk to hand over."""
+WATCH_EVERY_NS: Final = SECOND_NS
+"""The period in which a leader looks at its own delay."""
 
-FULL_DISK_POLL_NS: Final = 50 * MILLISECOND_NS
-"""The period in which such a leader checks whether enough followers answer, and whether one has the whole log."""
+UNFIT_POLL_NS: Final = 50 * MILLISECOND_NS
+"""The period in which a slow or full leader checks whether a successor answers, and whether it has the whole log."""
+
+HUNG_NS: Final = 60 * SECOND_NS
+"""The delay from which a leader hands over however often it has done so, because it serves nobody."""
 
 
 class Handover:
-    """Chooses the follower that takes over leadership, and holds proposals while it does."""
+    """Decides when this leader gives way and to which follower, and holds proposals while that one takes over."""
 
-    def __init__(self, node: NodeParts, housekeeping: Housekeeping) -> None:
+    def __init__(
+        self,
+        node: NodeParts,
+        housekeeping: Housekeeping,
+        delay: WorkDelay,
+        has_caught_up: Callable[[MemberId], bool],
+    ) -> None:
         self._node = node
         self._housekeeping = housekeeping
-        self._full_disk_retry_ns = 0
+        self._delay = delay
+        self._has_caught_up = has_caught_up
         self._asked_term = 0
         self._asked: list[MemberId] = []
         """The followers that were asked in that term, the latest last."""
 
-        self._job = node.scheduler.add(self._hand_over_if_full, on=(Event.LEADERSHIP, Event.SPACE))
+        self._slow_since_ns: int | None = None
+        self._unfit_since_ns: int | None = None
+        self._retry_ns = 0
+        self._handovers: deque[tuple[int, int]] = deque(maxlen=HANDOVERS_PER_HOUR_MAX)
+        """The latest terms in which this node has tried to hand over for its delay, and when it last did in each."""
 
-    def _hand_over_if_full(self) -> None:
-        """Hand over if this leader's disk is full and a majority has space. A full leader refuses all writes."""
+        self._job = node.scheduler.add(self._hand_over_if_unfit, on=(Event.LEADERSHIP, Event.SPACE))
+
+    # a leader that is slow or full -----------------------------------------------------------------------
+
+    def slow_for_ns(self) -> int:
+        """Return for how long this node has led with a delay that users feel."""
+        if self._slow_since_ns is None or not self._node.engine.is_leader:
+            return 0
+        return max(self._node.clock.monotonic_ns() - self._slow_since_ns, self._delay.store_ns())
+
+    def _hand_over_if_unfit(self) -> None:
+        """Hand over if this leader's disk is full or its delay lasts, and a follower would do better."""
         node = self._node
-        housekeeping = self._housekeeping
-        if not housekeeping.space.disk.is_full or not node.engine.has_committed_in_term:
+        if not node.engine.is_leader:
+            self._slow_since_ns = self._unfit_since_ns = None
             return
-        self._job.poll_in(FULL_DISK_POLL_NS)
         now_ns = node.clock.monotonic_ns()
-        if now_ns < self._full_disk_retry_ns and not node.writes.is_held:
+        delay_ns, cause = self._delay.worst()
+        self._slow_since_ns = (self._slow_since_ns or now_ns) if delay_ns >= FELT_DELAY_NS else None
+        is_slow = self.slow_for_ns() > self._delay.lasting_ns
+        is_full = self._housekeeping.space.disk.is_full and node.engine.has_committed_in_term
+        self._unfit_since_ns = (self._unfit_since_ns or now_ns) if is_slow or is_full else None
+        if self._unfit_since_ns is None:
+            self._job.poll_in(WATCH_EVERY_NS if self._slow_since_ns is None else UNFIT_POLL_NS)
             return
-        with_space = sum(map(housekeeping.members_with_space.has_reported_space, self._answering_followers()))
-        if 2 * with_space > sum(member.is_voter for member in node.members.values()):
-            self._full_disk_retry_ns = now_ns + FULL_DISK_RETRY_NS
-            with suppress(NotApplied):
-                self.begin("")
+        self._job.poll_in(UNFIT_POLL_NS)
+        if is_full and (successors := self._majority_with_space()):
+            self._attempt(successors, "disk_full", now_ns - self._unfit_since_ns)
+        elif is_slow and (successors := self._quicker_followers(delay_ns)):
+            self._attempt(successors, cause, now_ns - self._unfit_since_ns)
+
+    def _majority_with_space(self) -> list[MemberId]:
+        """Return the followers with space if they are a majority. Otherwise any leader would refuse writes."""
+        has_space = self._housekeeping.members_with_space.has_reported_space
+        followers = list(filter(has_space, self._answering_followers()))
+        voter_count = sum(member.is_voter for member in self._node.members.values())
+        return followers if 2 * len(followers) > voter_count else []
+
+    def _quicker_followers(self, delay_ns: int) -> list[MemberId]:
+        """Return the followers that may replace this slow leader. One that does not state its delay counts as quick."""
+        if delay_ns < HUNG_NS and self.has_handed_over_often():
+            return []
+        return [
+            follower
+            for follower in self._answering_followers()
+            if (stated_ns := self._node.engine.delay_of(follower) or 0) < UNFIT_MS * MILLISECOND_NS
+            and is_far_quicker(stated_ns, than_ns=delay_ns)
+            and self._has_caught_up(follower)
+            and not self._lack_of_space(follower)
+        ]
+
+    def has_handed_over_often(self) -> bool:
+        """Return whether this hour's handovers are used up. A load that follows the leader makes each look slow."""
+        node = self._node
+        if len(self._handovers) < HANDOVERS_PER_HOUR_MAX or self._handovers[-1][0] == node.engine.term:
+            return False
+        return node.clock.monotonic_ns() - self._handovers[0][1] < HOUR_NS
+
+    def _attempt(self, successors: list[MemberId], reason: str, unfit_ns: int) -> None:
+        """Begin an attempt if one is due, or go on with the running one."""
+        node = self._node
+        now_ns = node.clock.monotonic_ns()
+        self._forget_earlier_terms()
+        if node.writes.is_held:
+            if not self._asked or self._asked[-1] not in successors:
+                return  # somebody has asked for another follower
+        elif now_ns < self._retry_ns:
+            return
+        # The pause grows, because each attempt holds writes, and adds to the node's log.
+        self._retry_ns = now_ns + max(node.consensus_options.leader_fallback_ns, unfit_ns // 4)
+        if isinstance(reason, Cause):
+            if self._handovers and self._handovers[-1][0] == node.engine.term:
+                self._handovers.pop()
+            self._handovers.append((node.engine.term, now_ns))
+        follower = self._hold_for(self._next_in_turn(successors))
+        stalled_ns = self._delay.store_ns() if reason is Cause.STORE else 0
+        with suppress(ConditionFailed):
+            node.engine.transfer(follower, reason=str(reason), store_stalled_ns=stalled_ns)
+
+    # any transfer ----------------------------------------------------------------------------------------
 
     def check_target(self, target: str) -> None:
         """Raise NotApplied if no other voter exists, or if `target` has a full disk while the leader has space."""
@@ -99,14 +183,24 @@ class Handover:
             raise ConditionFailed(f"{target} is not connected to the leader and can't take over")
         if target:
             self.check_target(target)
-        if self._asked_term != engine.term:
-            self._asked_term = engine.term
-            self._asked = []
-        follower = self._choose_follower(None if member is None else member.member_id)
-        if not self._node.writes.is_held:
-            self._asked = [*(earlier for earlier in self._asked if earlier != follower), follower]
-            self._node.writes.hold(self._node.consensus_options.election_timeout_min_ns)
+        self._forget_earlier_terms()
+        follower = self._hold_for(self._choose_follower(None if member is None else member.member_id))
         engine.transfer(follower)
+        return follower
+
+    def _forget_earlier_terms(self) -> None:
+        if self._asked_term != self._node.engine.term:
+            self._asked_term = self._node.engine.term
+            self._asked = []
+            self._retry_ns = 0
+
+    def _hold_for(self, follower: MemberId) -> MemberId:
+        """Hold proposals for an attempt with this follower, and return it."""
+        node = self._node
+        # No ack counts before this node's own commit has ended, and a slow journal must not use up a follower's turn.
+        if not node.writes.is_held or node.log.durable_index < node.log.last_index:
+            self._asked = [*(earlier for earlier in self._asked if earlier != follower), follower]
+            node.writes.hold(node.consensus_options.election_timeout_min_ns)
         return follower
 
     def _choose_follower(self, named: MemberId | None) -> MemberId:
@@ -120,7 +214,11 @@ class Handover:
             return named
         if not followers:
             raise ConditionFailed("no follower answers that could take over; the leader stays")
-        followers = [follower for follower in followers if not self._lack_of_space(follower)] or followers
+        with_space = [follower for follower in followers if not self._lack_of_space(follower)]
+        return self._next_in_turn(with_space or followers)
+
+    def _next_in_turn(self, followers: list[MemberId]) -> MemberId:
+        """Return the follower of the running attempt, or else the best of those that were asked least lately."""
         if self._node.writes.is_held and self._asked and self._asked[-1] in followers:
             return self._asked[-1]
         # Each gets its turn, because those with a stalled store ignore the request (H56).
@@ -128,7 +226,16 @@ class Handover:
         return unasked[0] if unasked else min(followers, key=self._asked.index)
 
     def _answering_followers(self) -> list[MemberId]:
-        return [follower for follower in self._node.engine.transfer_candidates() if self._answers(follower)]
+        """Return the other voters that answer, the best successor first."""
+        return sorted(filter(self._answers, self._node.engine.transfer_candidates()), key=self._rank)
+
+    def _rank(self, follower: MemberId) -> tuple[int, int, int]:
+        """Rank by a delay that users would feel, then by the completeness of the log, then by any delay."""
+        engine = self._node.engine
+        delay_ns = engine.delay_of(follower)
+        if delay_ns is None:
+            delay_ns = FELT_DELAY_NS if self._has_caught_up(follower) else HUNG_NS
+        return max(delay_ns, FELT_DELAY_NS), -engine.match_index(follower), delay_ns
 
     def _answers(self, member: MemberId) -> bool:
         """Return whether a frame of the member has arrived within an election timeout.

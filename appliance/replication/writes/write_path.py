@@ -187,8 +187,11 @@ class WritePath:
 
         A duration of 0 ends the pause.
         """
-        self._hold_until_ns = self._clock.monotonic_ns() + duration_ns
-        self._scheduler.emit(Event.LEADERSHIP)
+        until_ns = self._clock.monotonic_ns() + duration_ns
+        # A job that extends the pause must not wake itself by that.
+        if self._hold_until_ns is None or until_ns < self._hold_until_ns:
+            self._scheduler.emit(Event.LEADERSHIP)
+        self._hold_until_ns = until_ns
 
     @property
     def is_held(self) -> bool:

@@ -1,0 +1,48 @@
+"""The problems of leadership: a slow leader that stays, and leaders that change too often."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.consensus.fitness import FELT_DELAY_NS
+from appliance.replication.core import NodeCore
+from appliance.replication.membership.elections import RECENT_NS
+from appliance.replication.upkeep.work_delay import Cause
+from appliance.times.nanoseconds import SECOND_NS
+
+ELECTIONS_MAX: Final = 3
+"""More than the owner causes by trying what happens when a node loses its power."""
+
+
+def slow_leader_problem(core: NodeCore) -> str:
+    """Return the text for a leader whose delay has outlasted the time for a handover, or an empty one."""
+    delay_ns, cause = core.work_delay.worst()
+    handed_over_within_ns = core.work_delay.lasting_ns + core.consensus_options.leader_fallback_ns
+    if delay_ns < FELT_DELAY_NS or core.handover.slow_for_ns() <= handed_over_within_ns:
+        return ""
+    match cause:
+        case Cause.JOURNAL:
+            fact = f"a commit of its journal takes {delay_ns / SECOND_NS:.1f} s on average"
+            advice = "check its disk, and replace a worn SD card"
+        case Cause.STORE:
+            fact = f"its store has held writes for {delay_ns // SECOND_NS} s"
+            advice = "check its disk, or send fewer readings"
+        case Cause.APPLY:
+            fact = f"writes and alarms wait for {core.log.last_index - core.engine.applied_index:,} entries of its log"
+            advice = "let it apply them, and check its load if they do not become fewer"
+    if core.handover.has_handed_over_often():
+        obstacle = "it has handed over too often in this hour"
+    else:
+        obstacle = "no quicker node can take over"
+    return f"the leader {core.me.name} is slow, and {obstacle}: {fact}; {advice}"
+
+
+def elections_problem(core: NodeCore) -> str:
+    """Return the text for frequent elections, or an empty one. It has no count, so that all nodes say the same."""
+    if core.elections.count() <= ELECTIONS_MAX:
+        return ""
+    return (
+        f"the leader was lost more than {ELECTIONS_MAX} times in {RECENT_NS // (60 * SECOND_NS)} minutes, and writes "
+        "waited for an election each time; connect the nodes by cable, or raise `cluster.election_timeout_min` and "
+        "`cluster.election_timeout_max` on all nodes"
+    )

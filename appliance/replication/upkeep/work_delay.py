@@ -1,0 +1,81 @@
+"""Measures how long this node delays work: the longest of the waits for its journal, its store and apply.
+
+As the leader it would make every write wait that long. membership/handover.py and the pre-vote compare nodes by it.
+Loop thread only.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from appliance.replication.parts import NodeParts
+from appliance.replication.upkeep.backpressure import Backpressure
+from appliance.replication.upkeep.store_writer import StoreWriter
+
+STORE_GAIN: Final = 2
+"""How many times quicker a successor's slowest recent transaction must be. Equal disks differ from one to the next."""
+
+
+class Cause(StrEnum):
+    """The stage for which work waits. The values are the reasons of the event `asked_to_take_over`."""
+
+    JOURNAL = "slow_journal"
+    STORE = "store_stalled"
+    APPLY = "apply_backlog"
+
+
+class WorkDelay:
+    def __init__(self, node: NodeParts, backpressure: Backpressure, store_writer: StoreWriter) -> None:
+        self._node = node
+        self._store_writer = store_writer
+        self.store_ns = backpressure.stalled_ns
+        self._backlog_start: tuple[int, int] | None = None
+        """The time and the applied index from which committed entries have been waiting without a break."""
+
+    def note_tick(self) -> None:
+        """Note whether a tick of consensus has left committed entries unapplied."""
+        engine = self._node.engine
+        if engine.applied_index == engine.commit_index:
+            self._backlog_start = None
+        elif self._backlog_start is None:
+            self._backlog_start = self._node.clock.monotonic_ns(), engine.applied_index
+
+    def _apply_ns(self) -> int:
+        """Return the time that the rest of the log takes to apply, at the pace since the backlog began.
+
+        The backlog's age would not do: it is small just after a node's return, and large when it is nearly done.
+        """
+        if self._backlog_start is None:
+            return 0
+        node = self._node
+        began_ns, began_index = self._backlog_start
+        applied_index = node.engine.applied_index
+        elapsed_ns = node.clock.monotonic_ns() - began_ns
+        return elapsed_ns * (node.log.last_index - applied_index) // max(applied_index - began_index, 1)
+
+    def worst(self) -> tuple[int, Cause]:
+        """Return the delay and its cause. A single slow commit of the journal hardly counts."""
+        # While the store holds writes, apply may be waiting for it too, and its pace says nothing.
+        store_ns = self.store_ns()
+        behind_journal = (store_ns, Cause.STORE) if store_ns else (self._apply_ns(), Cause.APPLY)
+        return max((self._node.pipeline.average_ns, Cause.JOURNAL), behind_journal)
+
+    def stated_ns(self) -> int:
+        """Return the delay that this node states to others. In doubt it is slow, so here each commit counts at once."""
+        return max(self._node.pipeline.latest_or_average_ns(), self.store_ns(), self._apply_ns())
+
+    @property
+    def lasting_ns(self) -> int:
+        """The time after which a delay is no hiccup: twice that after which a leader with a hung journal steps down."""
+        return 2 * self._node.consensus_options.leader_fallback_ns
+
+    def may_take_over(self, leader_store_ns: int) -> bool:
+        """Return whether to follow a request to take over from a leader whose store has held writes for this time.
+
+        A slow store delays nothing until memory is full, which it seldom is on a follower, since the leader holds the
+        writes first. So the follower compares its transactions. Leaders of 0.7.0 rely on both refusals.
+        """
+        if self.store_ns() > self.lasting_ns:
+            return False
+        return not leader_store_ns or STORE_GAIN * self._store_writer.slowest_ns() < leader_store_ns
