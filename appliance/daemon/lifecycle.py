@@ -550,8 +550,8 @@ class Lifecycle:
         if invite.fingerprint == self.serving.trust.fingerprint and not (is_discarding or is_clone):
             raise ConditionFailed(
                 f"{name} is already a member of the cluster that made this line, unless `recover` has split that in "
-                'two: nothing was changed; after a split, see "After a recovery" in '
-                + manual.locate_page("docs/operating.md")
+                'two: nothing was changed; after a split, see "Two clusters" in '
+                + manual.locate_page("docs/run/repairs.md")
             )
 
     def _check_expendable(self, *, is_discarding: bool) -> None:

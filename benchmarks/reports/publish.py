@@ -13,7 +13,7 @@ from benchmarks.reports import charts, goals, markdown
 from benchmarks.reports.shapes import shape_table
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-PAGE: Final = ROOT / "docs" / "performance.md"
+PAGE: Final = ROOT / "docs" / "start" / "performance.md"
 """The page with the figures that matter most to users."""
 
 FULL: Final = ROOT / "benchmarks" / "README.md"

@@ -1,4 +1,4 @@
-"""The election timeouts that docs/performance.md recommends for a network with long round trips."""
+"""The election timeouts that docs/reference/cluster.md recommends for a network with long round trips."""
 
 from __future__ import annotations
 

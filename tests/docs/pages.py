@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
+from textwrap import dedent
 from typing import Final
 
 from msgspec import Struct
@@ -16,7 +17,7 @@ PAGES: Final = sorted(
     [*ROOT.glob("*.md"), *(page for folder in FOLDERS for page in (ROOT / folder).rglob("*.md"))]
 )
 
-_FENCE: Final = re.compile(r"^(```+)(\w*)[^\n]*\n(.*?)^\1\s*$", re.MULTILINE | re.DOTALL)
+_FENCE: Final = re.compile(r"^ *(```+)(\w*)[^\n]*\n(.*?)^ *\1\s*$", re.MULTILINE | re.DOTALL)
 _INDENTED: Final = re.compile(r"(?:(?<=\n\n)|\A)((?:    .*\n|\n(?=    ))+)")
 _SPAN: Final = re.compile(r"(?<!`)`([^`]+)`(?!`)")
 _LINK: Final = re.compile(r"!?\[(?:[^\[\]]|\[[^\]]*\])*\]\(([^()\s]+)\)")
@@ -31,11 +32,12 @@ class Code(Struct, frozen=True):
 
 
 def code_of(page: str) -> Iterator[Code]:
+    """Yield the fenced blocks, the indented blocks and the spans. Blocks may be part of a numbered step."""
     for fence in _FENCE.finditer(page):
-        yield Code(fence[2], fence[3])
+        yield Code(fence[2], dedent(fence[3]))
     prose = _FENCE.sub("", page)
     for block in _INDENTED.finditer(prose):
-        yield Code("", re.sub(r"^    ", "", block[1], flags=re.MULTILINE))
+        yield Code("", dedent(block[1]))
     for span in _SPAN.finditer(_INDENTED.sub("\n", prose)):
         yield Code("span", span[1])
 

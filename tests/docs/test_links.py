@@ -29,8 +29,8 @@ def resolves(page: Path, target: str) -> bool:
 
 def test_a_broken_link_is_noticed() -> None:
     page = ROOT / "README.md"
-    assert resolves(page, "docs/operating.md#logs")
-    assert not resolves(page, "docs/operating.md#no-such-heading")
+    assert resolves(page, "docs/run/monitoring.md#logs")
+    assert not resolves(page, "docs/run/monitoring.md#no-such-heading")
     assert not resolves(page, "docs/no-such-page.md")
     assert list(links_of("[a](b.md#c) `[x](y.md)` [out](https://example.org/)")) == ["b.md#c"]
 

@@ -14,8 +14,8 @@ SETTING = re.compile(rf"""(?:{"|".join(SECTIONS)})\.\w+ = (?:".*"|true|false|\d+
 EXAMPLES = [
     pytest.param(code.text, id=page.stem)
     for page in PAGES
-    # The page on upgrades names settings that are now refused.
-    if page.is_relative_to(ROOT / "docs") and page.name != "upgrade.md"
+    # The notes for older releases name settings that are now refused.
+    if page.is_relative_to(ROOT / "docs") and page.name != "releases.md"
     for code in code_of(page.read_text("utf-8"))
     if code.kind == "toml" or SETTING.fullmatch(code.text)
 ]

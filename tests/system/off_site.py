@@ -41,8 +41,8 @@ class Site:
     """The blocks of the recipe, and a folder in which they run."""
 
     def __init__(self, folder: Path, node: Node, heartbeat_port: int) -> None:
-        section = (ROOT / "docs/operating.md").read_text().split("### A daily copy off the site\n")[1]
-        section = section.split("\n### ")[0].replace("sudo ", "")
+        section = (ROOT / "docs/run/backups.md").read_text().split("## Keep a copy off the site\n")[1]
+        section = section.split("\n## ")[0].replace("sudo ", "")
         self.repository = folder / "central"
         for named, here in {
             " /media/usb": f" {folder}/usb",

@@ -340,7 +340,7 @@ def log_gap() -> str:
         return ""
     return (
         "this machine keeps the system log in memory, so it has nothing from before its last start or power cut. "
-        f'To keep it next time, see "Logs" in {manual.locate_page("docs/operating.md")}'
+        f'To keep it next time, see "Logs" in {manual.locate_page("docs/run/monitoring.md")}'
     )
 
 

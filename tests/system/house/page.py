@@ -12,7 +12,7 @@ from msgspec import Struct
 from tests.process.support.nodes import ROOT
 from tests.system.house.house import House
 
-GETTING_STARTED: Final = ROOT / "docs" / "getting-started.md"
+GETTING_STARTED: Final = ROOT / "docs/start/getting-started.md"
 
 LEFT_OUT: Final = "…"
 """A line of the page that stands for any lines of output."""

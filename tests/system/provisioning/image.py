@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.process.support.nodes import ROOT
+from tests.docs.pages import ROOT, code_of
 from tests.system.commands import run
 from tests.system.house.house import House
 from tests.system.house.machines import Machine, wait_until
@@ -15,8 +15,9 @@ def from_an_image(house: House, package: str) -> None:
     image.install(house.offer(package))
     image.write("/etc/raftberry/cluster.secret", make_files(house).read_text())
     image.sh("chmod", "600", "/etc/raftberry/cluster.secret")
-    page = (ROOT / "docs/provisioning.md").read_text()
-    image.write("/etc/raftberry/conf.d/cluster.toml", page.split("```toml\n")[1].split("```")[0])
+    page = (ROOT / "docs/run/provisioning.md").read_text()
+    (settings,) = (code.text for code in code_of(page) if code.kind == "toml")
+    image.write("/etc/raftberry/conf.d/cluster.toml", settings)
     image.shut_down()
     run("cp", "-a", image.changes, house.folder / "disk")
 

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 import argparse
 import time
+from typing import Final
 
 from tests.system.recipes.from_secret import SECRET_RECIPES, SecretRecipes
 from tests.system.recipes.house import DiskHouse
-from tests.system.recipes.manual import Manual
+from tests.system.recipes.manual import Manual, Passage
 from tests.system.recipes.recipes import RECIPES, Recipes
 from tests.system.recipes.successors import SUCCESSOR_RECIPES, SuccessorRecipes
+
+INVITED_PASSAGES: Final = (
+    # `script/check usb-disk` mounts the stick, and tests/system/off_site.py makes the copy off the site.
+    Passage("run/backups.md", "Take a backup", "Keep a copy off the site"),
+    Passage("run/backups.md", "Restore a backup"),
+    Passage("run/failures.md", "Replace a node"),
+    Passage("run/repairs.md", "Damaged data", "A new router"),
+)
+SECRET_PASSAGES: Final = (Passage("run/provisioning.md", "Replace or add a device"),)
 
 
 def main() -> None:
@@ -21,15 +31,15 @@ def main() -> None:
     known = invited | SECRET_RECIPES
     if unknown := set(options.recipes) - set(known):
         parser.error(f"there is no recipe {min(unknown)}, only {', '.join(known)}")
-    for folder, kind, table, passage in (
-        ("invited", SuccessorRecipes, invited, ("operating.md", "Backups", "A new router")),
-        ("secret", SecretRecipes, SECRET_RECIPES, ("provisioning.md", "The secret", "Why a device waits")),
+    for folder, kind, table, passages in (
+        ("invited", SuccessorRecipes, invited, INVITED_PASSAGES),
+        ("secret", SecretRecipes, SECRET_RECIPES, SECRET_PASSAGES),
     ):
         chosen = [name for name in table if name in (options.recipes or known)]
         if not chosen:
             continue
         with DiskHouse(f"recipes/{folder}") as house:
-            manual = Manual(house.results / "typed.txt", *passage)
+            manual = Manual(house.results / "typed.txt", passages)
             recipes = kind(house, manual, options.megabytes)
             for name in chosen:
                 _run(recipes, name, table[name])

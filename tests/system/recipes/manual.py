@@ -4,33 +4,50 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tests.process.support.nodes import ROOT
+from msgspec import Struct
+
+from tests.docs.pages import ROOT, code_of
 from tests.system.house.machines import Machine
 from tests.system.house.terminal import type_at_terminal
 
-_BLOCK_COMMAND: Final = re.compile(r"^    ((?:sudo|raftberry|echo) .*)", re.MULTILINE)
-_USB_SECTION: Final = re.compile(r"^### A USB disk for backups\n.*?(?=^#)", re.MULTILINE | re.DOTALL)
-"""It needs a machine with its own kernel, so script/check usb-disk types it."""
+_COMMAND: Final = re.compile(r"^(?:\$ )?((?:sudo|raftberry|echo) .*)", re.MULTILINE)
+_TYPED_OTHERWISE: Final = re.compile(r"sudo (mount |systemctl daemon-reload|raftberry join \S+ rbj1_)")
+"""A USB disk needs a machine with its own kernel, and a `join` is typed as the real invite printed it."""
 
 _ASKS: Final = re.compile(r"sudo raftberry (restore |import |recover$)")
 
 
+class Passage(Struct, frozen=True):
+    """A page of the manual from the heading `first` up to the heading `end`, or else to the page's end."""
+
+    page: str
+    first: str
+    end: str | None = None
+
+    def read(self) -> str:
+        text = (ROOT / "docs" / self.page).read_text()
+        end = text.index(f"\n## {self.end}\n") if self.end else len(text)
+        return text[text.index(f"\n## {self.first}\n") : end]
+
+
 class Manual:
-    def __init__(self, transcript: Path, name: str, first: str, end: str) -> None:
-        """Read a page of the manual from the heading `first` up to the heading `end`."""
-        self._name = name
-        page = (ROOT / "docs" / name).read_text()
-        recipes = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
-        self.untyped = set(_BLOCK_COMMAND.findall(_USB_SECTION.sub("", recipes)))
-        self._commands = self.untyped | set(re.findall(r"`(sudo [^`]+)`", recipes))
+    def __init__(self, transcript: Path, passages: Sequence[Passage]) -> None:
+        self._commands: set[str] = set()
+        self.untyped: set[str] = set()
+        for code in code_of("\n".join(passage.read() for passage in passages)):
+            commands = _COMMAND.findall(code.text)
+            self._commands.update(commands)
+            if code.kind != "span":
+                self.untyped.update(line for line in commands if not _TYPED_OTHERWISE.match(line))
         self._transcript = transcript
 
     def type(self, pi: Machine, line: str, **placeholders: str) -> str:
         """Type a command of the manual, with words such as FILE filled in, and return its output."""
-        assert line in self._commands, f"{self._name} does not say: {line}"
+        assert line in self._commands, f"the manual does not say: {line}"
         self.untyped.discard(line)
         return self.type_any(pi, " ".join(placeholders.get(word, word) for word in line.split()))
 

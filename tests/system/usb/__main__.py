@@ -27,15 +27,20 @@ done
 """
 
 
-def follow(pi: Machine, page: str, heading: str) -> None:
-    """Add the lines for /etc/fstab that a section of the manual shows, and type its commands, in their order."""
+def follow(pi: Machine, page: str, heading: str) -> str:
+    """Add the lines for /etc/fstab that a section of the manual shows, type its commands, and return their output."""
     section = (ROOT / "docs" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    for line in re.findall(r"^    (\S.*)", section, re.MULTILINE):
+    said = ""
+    for line in re.findall(r"^ {4,}(\S.*)", section, re.MULTILINE):
         if line.startswith("LABEL="):
             entry = re.sub(r"uid=\d+", "uid=$(id -u raftberry)", line)
             pi.sh(f'echo "{entry}" >> /etc/fstab')
+        elif line.startswith("sudo raftberry "):
+            # The emulated machine is slow.
+            said += pi.sh(f"{line} --timeout 5m")
         else:
-            pi.sh(line)
+            said += pi.sh(line)
+    return said
 
 
 def start_sensor(pi: Machine) -> None:
@@ -62,7 +67,7 @@ def data_moves_to_a_usb_disk(pi: Machine) -> None:
     start_sensor(pi)
     check_stores(pi)
     pi.sh(f"mkfs.ext4 -q -L READINGS {pi.add_disk('data', 4 * GIB)}; udevadm settle")
-    follow(pi, "install.md", "Data on a USB disk")
+    follow(pi, "start/install.md", "Data on a USB disk")
     pi.sh(f"mountpoint {DATA}")
 
 
@@ -143,8 +148,7 @@ def node_warns_of_fat(pi: Machine) -> None:
 
 def backups_go_to_the_manuals_disk(pi: Machine) -> None:
     pi.sh(f"mkfs.exfat -L BACKUPS {pi.add_disk('backups', GIB)}; udevadm settle")
-    follow(pi, "operating.md", "A USB disk for backups")
-    assert "warning" not in pi.sh("raftberry auto-backup on /media/usb/raftberry --timeout 5m")
+    assert "warning" not in follow(pi, "run/backups.md", "Back up every day")
     pi.wait_until("journalctl -u raftberry | grep -q 'wrote a backup file=/media/usb'")
 
 

@@ -30,6 +30,7 @@ Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "prometheus"
+PAGE = DOCS.parent / "reference" / "metrics.md"
 SOURCE = SimpleNamespace(subscriber=SimpleNamespace(message_count=7, is_connected=True))
 
 
@@ -244,7 +245,7 @@ def test_every_documented_metric_is_exported(exported, name: str) -> None:
 
 
 def test_the_table_of_metrics_is_complete(exported) -> None:
-    documented = set(re.findall(r"`(raftberry_[a-z_]+)", DOCS.with_suffix(".md").read_text("utf-8")))
+    documented = set(re.findall(r"`(raftberry_[a-z_]+)", PAGE.read_text("utf-8")))
     told = {re.sub(r"_(bucket|sum|count)$", "", name) for name in exported}
     assert {name for name in told if name.startswith("raftberry_")} == documented
 
