@@ -84,7 +84,7 @@ def move_name(nodes: Nodes, python: Path) -> None:
 
 def read_with_pandas(node: Node, python: Path) -> None:
     count = sum(len(readings_of(node.channel, "kitchen", name)) for name in (f"{NAME}.local", NAME))
-    program = example_of("docs/readings.md") + "print(len(readings), readings.time.dtype)"
+    program = example_of("docs/use/queries.md") + "print(len(readings), readings.time.dtype)"
     printed = subprocess.check_output([python, "-c", program], text=True).strip()
     assert printed == f"{count} datetime64[ns, UTC]", printed
     print(f"pandas: {count} rows, with times as times")
