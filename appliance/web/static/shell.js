@@ -1,7 +1,8 @@
 // Builds the commands that pages suggest, so that a name stays one word when the owner pastes it. See util/shell.py.
 
 /** @param {string | number} word */
-const shellWord = (word) => (/^[\w@%+:,./-]+$/.test(`${word}`) ? word : `'${`${word}`.replaceAll("'", "'\\''")}'`);
+export const shellWord = (word) =>
+  /^[\w@%+:,./-]+$/.test(`${word}`) ? word : `'${`${word}`.replaceAll("'", "'\\''")}'`;
 
 /**
  * @param {string} program Our own words, which are not quoted.

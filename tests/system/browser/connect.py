@@ -20,7 +20,7 @@ PATH: Final = f"{sys.prefix}/bin:/usr/sbin:{os.environ['PATH']}"
 ODD_NAME: Final = "<script>=1+1 it's $(x)"
 OTHERS: Final = (
     "zigbee2mqtt", "tasmota", "esphome", "shelly", "shelly1", "rtl_433", "home-assistant", "home-assistant-mqtt",
-    "telegraf", "node-red", "grafana", "python",
+    "telegraf", "node-red", "grafana", "python", "grpc",
 )  # fmt: skip
 
 

@@ -11,6 +11,9 @@ export function splitAddress(address) {
 /** @param {string} host */
 export const isLoopback = (host) => /^(127\.|localhost$|\[?::1\]?$)/.test(host);
 
+/** @param {string} address */
+const isIPv4 = (address) => /^[\d.]+:\d+$/.test(address);
+
 /**
  * Return where a program sends, or null while the node that serves it is not heard.
  * @param {string} way
@@ -30,16 +33,16 @@ export function destination(way, { nodes, shared, brokerNode, sharedHost }) {
   const grpc = splitAddress(ports.grpc ?? "");
   // These outlast each node, also if no node holds the address now.
   const lasting = isLoopback(grpc.host) ? [] : [shared.address, sharedHost].filter(Boolean);
+  const nodeAddresses = nodes.flatMap((nodeReport) => nodeReport.ports?.grpc || []);
   return {
     ...splitAddress(reached({ broker: ports.broker, grpc: ports.grpc }[way] ?? ports.web)),
     url: `${ports.web_encrypted ? "https" : "http"}://${reached(ports.web)}`,
     plainUrl: ports.devices && `http://${reached(ports.devices)}`,
-    grpc: reached(ports.grpc),
-    grpcNodes: [
-      ...nodes.flatMap((nodeReport) => nodeReport.ports?.grpc || []),
-      ...lasting.map((host) => `${host}:${grpc.port}`),
-    ],
-    isEncrypted: ports.web_encrypted,
+    grpcNodes: [...nodeAddresses, ...lasting.map((host) => `${host}:${grpc.port}`)],
+    // A target can list several addresses, but no names.
+    grpcTarget:
+      nodeAddresses.length > 1 && nodeAddresses.every(isIPv4) ? `ipv4:${nodeAddresses.join(",")}` : reached(ports.grpc),
+    isEncrypted: way === "grpc" ? ports.grpc_encrypted : ports.web_encrypted,
     node: report.node,
   };
 }

@@ -131,7 +131,7 @@ async function askCluster(way, certificate) {
     brokerNode: broker?.node,
     sharedHost: dashboard?.shared_host,
   });
-  if (way === "http" && to?.isEncrypted && !certificate.current) {
+  if (way !== "broker" && to?.isEncrypted && !certificate.current) {
     const answer = await fetch("ca.pem");
     if (!answer.ok) throw new Error(await answer.text());
     certificate.current = await answer.text();
@@ -160,7 +160,7 @@ function LaterSteps({ program, login, only }) {
 
 /** @param {{ cluster: Cluster, onChange: () => unknown }} props */
 function AddressAdvice({ cluster: { way, to, shared, arrivals }, onChange }) {
-  // The SDK gets the address of each node, so it needs no shared one.
+  // A gRPC client gets the address of each node, so it needs no shared one.
   if (way === "grpc" && to && !isLoopback(to.host)) return null;
   if (!to?.host || (shared.address && shared.holder && !isLoopback(to.host))) return null;
   if (isLoopback(to.host)) {

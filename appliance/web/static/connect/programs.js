@@ -1,13 +1,13 @@
 // @partly-typed
 // The programs that the page knows, and the values for the form or the file of each.
 
-import { shellCommand } from "../shell.js";
+import { shellCommand, shellWord } from "../shell.js";
 
 /**
  * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step
  *   A sentence, a `value` to copy, a `choice` in a box or a list, or CERTIFICATE.
- * @typedef {{ [name in "name" | "secret" | "host" | "port" | "url" | "plainUrl" | "grpc" | "isEncrypted" |
- *   "certificate" | "grpcNodes"]?: any }} Values
+ * @typedef {{ [name in "name" | "secret" | "host" | "port" | "url" | "plainUrl" | "isEncrypted" |
+ *   "certificate" | "grpcNodes" | "grpcTarget"]?: any }} Values
  * @typedef {{ title: string, about: string, icon: string, way: string, rights: { publish?: string[], read?: string[] },
  *   filter?: string, checkName?: (name: string) => string, steps: (values: Values) => Step[] }} Program
  *   `way`: how it comes in. `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
@@ -28,6 +28,7 @@ const plainName = (name) => (isPlain(name) ? "" : "Begin with a letter, and use 
 
 const WRITE_ALL = { write: ["*"] };
 const DATABASE = "raftberry";
+const NODE_TLS_NAME = "raftberry.internal";
 
 /** @type {Record<string, Program>} */
 export const PROGRAMS = {
@@ -61,6 +62,34 @@ export const PROGRAMS = {
         ].join("\n"),
         "With encryption, it learns of new nodes by itself. During an outage, readings wait in the directory pump-spool.",
       ),
+    ],
+  },
+  grpc: {
+    title: "Other languages, by gRPC",
+    about: "Node, Go, C++ and others",
+    icon: "edit",
+    way: "grpc",
+    rights: WRITE_ALL,
+    steps: ({ secret, grpcTarget, isEncrypted }) => [
+      "Copy the folder /usr/share/raftberry/proto from a node, or proto from a clone of Raftberry. Generate your " +
+        "client from raftberry/v1/reading.proto, and call ReadingService/Write.",
+      isEncrypted && CERTIFICATE,
+      value(
+        "Target",
+        grpcTarget,
+        grpcTarget.startsWith("ipv4:") &&
+          "Go cannot read this form. For Go, give the name raftberry.internal these addresses in /etc/hosts.",
+      ),
+      choice("TLS", isEncrypted ? "on" : "off"),
+      isEncrypted && value("Server name for TLS", NODE_TLS_NAME, "The certificate of every node has this name."),
+      value("Header authorization", `Bearer ${secret}`),
+      "The folder docs/programs, in /usr/share/doc/raftberry or in a clone, has whole sensors in Node, Go and C++. " +
+        `To try the one in Node, put write.js beside ${isEncrypted ? `proto and ${CERTIFICATE_FILE}` : "proto"}.`,
+      value("Install its libraries", "npm install --prefix . @grpc/grpc-js @grpc/proto-loader"),
+      // The examples use TLS whenever they have a token.
+      isEncrypted
+        ? value("Run it", `RAFTBERRY_TOKEN=${shellWord(secret)} ${shellCommand("node write.js", [grpcTarget])}`)
+        : value("Run it", shellCommand("node write.js", [grpcTarget]), "Without TLS, the example sends no token."),
     ],
   },
   zigbee2mqtt: {
@@ -299,7 +328,7 @@ export const PROGRAMS = {
     icon: "edit",
     way: "http",
     rights: WRITE_ALL,
-    steps: ({ secret, url, isEncrypted, plainUrl, grpc }) => [
+    steps: ({ secret, url, isEncrypted, plainUrl }) => [
       isEncrypted && CERTIFICATE,
       "Send lines of InfluxDB's line protocol. This one stores the temperature of the sensor cellar.",
       value(
@@ -316,7 +345,6 @@ export const PROGRAMS = {
       ),
       value("Token", secret),
       plainUrl && value("URL for boards without TLS", `${plainUrl}/write`),
-      value("Address for gRPC", grpc),
     ],
   },
   board: {
