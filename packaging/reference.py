@@ -25,12 +25,21 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 PROTO: Final = ROOT / "proto"
 PACKAGE: Final = ".raftberry.v1."
 
+FIRST_FILES: Final = ("raftberry/v1/reading.proto", "raftberry/v1/key_value.proto")
+"""The files that a sensor's program needs. They open the page, and the others follow by name."""
+
 LEAD: Final = """\
 # API reference
 
-This page lists the gRPC API. [Sensors](../sensors.md) shows how to call it, and [Security](../security.md)
-which rights a call needs. `script/generate` makes the page from [proto/](../../proto), so don't edit it here.
+This page lists the gRPC API. A sensor needs only [ReadingService](#readingservice), and
+[KeyValueService](#keyvalueservice) if it uses keys. The other services manage the cluster. The end of the page explains
+[the rules for writers](#rules-for-writers), [the errors](#errors), and how to call a node
+[without .proto files](#by-reflection).
 
+[gRPC in other languages](../write/grpc.md) has whole programs, and [Security](../security.md) says which rights a call
+needs. `script/generate` makes this page from [proto/](../../proto), so don't edit it here."""
+
+APPENDIX: Final = """\
 ## By reflection
 
 Every node describes its own API, so a tool such as `grpcurl` needs no .proto files.
@@ -39,6 +48,40 @@ Every node describes its own API, so a tool such as `grpcurl` needs no .proto fi
     grpcurl -plaintext -d '{"readings":[{"sensor":"kitchen","metric":"temperature","value":[21.5]}]}' \\
       127.0.0.1:7440 raftberry.v1.ReadingService/Write
     grpcurl -plaintext -d '{"sensor":"kitchen"}' 127.0.0.1:7440 raftberry.v1.ReadingService/GetLatest
+
+## Rules for writers
+
+A request holds `Readings` messages in any order, and each message holds readings of one series.
+
+- A reading that has its own time needs no sequence number, because a repeated reading replaces itself. The time is in
+  nanoseconds. A time in seconds or milliseconds is stored in 1970.
+- A reading without a time gets [the cluster's time](../operating.md#when-the-clocks-are-wrong). Such a write counts
+  once, through whichever node it is repeated, if it has a `producer_id` and a `sequence` above 0.
+- **Take a new producer id at each start**, such as a name with random digits. A write that reuses a number of the last
+  run is refused or taken for a repeat. Such a write is stored only if each of its readings has its own time, and is
+  newer than the last reading of an existing series.
+- `StreamWrite` keeps the order of its writes through a change of leader, and is slowed down to its token's rate. Check
+  the status of each response.
+- Texts go into `text_value`, in a `Readings` message without numbers. A text such as `"21.5"` stays text. The whole
+  write is refused with `INVALID_ARGUMENT` if a text is not UTF-8 or passes [a limit](limits.md), or if one message
+  mixes numbers and texts.
+- Reads return texts only with `include_text`. `Query` and `GetLatest` give the texts of a name after its numbers.
+
+### Which errors to retry
+
+| code | cause | what to do |
+|---|---|---|
+| `INVALID_ARGUMENT` | A field is wrong | Do not retry |
+| `FAILED_PRECONDITION` | A value has another type than its series, the sequence was used before with other content, \
+or the cluster needs an upgrade for this write | Do not retry |
+| `OUT_OF_RANGE` | The sequence is too old to tell whether the write was stored | Do not retry |
+| `PERMISSION_DENIED` | The token may not write this series | Do not retry |
+| `RESOURCE_EXHAUSTED` with "larger than max" | The request is above 4 MiB | Split the request |
+| `UNAUTHENTICATED` | The token is missing, wrong, revoked or expired, or this node is catching up and does not know \
+a new token yet | Keep the readings, log the error, and retry. If the error lasts, the program needs a new token |
+| all others | Among them are `UNAVAILABLE`, `DEADLINE_EXCEEDED` and any other `RESOURCE_EXHAUSTED`. gRPC itself \
+gives `CANCELLED`, `INTERNAL` or `UNKNOWN` when a connection closes during a call | Retry after a pause, through any \
+node |
 
 ## Errors
 
@@ -92,11 +135,11 @@ def main() -> None:
 
 def render() -> str:
     """Return the page."""
-    return "\n".join([LEAD, *(line for file in read_files() for line in describe(file))])
+    return "\n".join([LEAD, *(line for file in read_files() for line in describe(file)), APPENDIX])
 
 
 def read_files() -> list[FileDescriptorProto]:
-    """Return protoc's descriptors of the files, with their comments."""
+    """Return protoc's descriptors of the files, with their comments, in the order of the page."""
     names = sorted(path.relative_to(PROTO).as_posix() for path in (PROTO / "raftberry/v1").glob("*.proto"))
     well_known = Path(protoc.__file__).parent / "_proto"
     with tempfile.TemporaryDirectory() as folder:
@@ -106,7 +149,9 @@ def read_files() -> list[FileDescriptorProto]:
             ["protoc", *includes, "--include_source_info", f"--descriptor_set_out={out}", *names]
         )
         assert status == 0, "protoc refuses the files of proto/"
-        return list(FileDescriptorSet.FromString(out.read_bytes()).file)
+        files = {file.name: file for file in FileDescriptorSet.FromString(out.read_bytes()).file}
+    first = [files.pop(name) for name in FIRST_FILES]
+    return [*first, *(files[name] for name in sorted(files))]
 
 
 def describe(file: FileDescriptorProto) -> Iterator[str]:

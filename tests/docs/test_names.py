@@ -152,3 +152,8 @@ def test_no_two_types_of_the_api_share_a_heading() -> None:
     """A link names a type by its heading, and would lead to the first of two."""
     page = (ROOT / "docs/reference/api.md").read_text("utf-8")
     assert [anchor for anchor in anchors_of(page) if re.search(r"-\d+$", anchor)] == []
+
+
+def test_the_reference_of_the_api_begins_with_the_service_for_sensors() -> None:
+    page = (ROOT / "docs/reference/api.md").read_text("utf-8")
+    assert re.findall(r"^### (.+)", page, re.MULTILINE)[0] == "ReadingService"
