@@ -1,3 +1,3 @@
-# In configuration.yaml. Address and token go into the form: see docs/connect.md.
+# In configuration.yaml. Address and token go into the form: see docs/write/connect.md.
 influxdb:
   max_retries: 10

@@ -99,7 +99,8 @@ def test_the_sdk_has_the_messages_and_limits_of_the_node():
 def test_the_examples_of_the_manual_run(client, node, monkeypatch, capsys):
     monkeypatch.setenv("RAFTBERRY_ENDPOINTS", node.address)
     given = {"client": client, "time": time, "timedelta": timedelta, "times_ns": [T], "values": [1]}
-    for example in re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL):
+    pages = "".join((ROOT / "docs" / page).read_text() for page in ("reference/sdk.md", "write/python.md"))
+    for example in re.findall(r"```python\n(.*?)```", pages, re.DOTALL):
         # Those name other machines, or never end.
         if "pi-1.local" not in example and ".watch" not in example:
             exec(example, dict(given))

@@ -1,4 +1,4 @@
-"""Names of series that other programs write: the table of docs/http-api.md, and what holds for any tags."""
+"""Names of series that other programs write: the table of docs/reference/http.md, and rules for any tags."""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ def influxdb(tmp_path: Path) -> Iterator[str]:
 def test_a_migrated_influxdb_gives_the_same_answers(start_cluster, influxdb: str) -> None:
     cluster = start_cluster(size=1)
     servers = cluster.nodes[0].web_address, influxdb
-    section = (ROOT / "docs/import.md").read_text().split("### Move a whole server")[1].split("\n#")[0]
+    section = (ROOT / "docs/write/import.md").read_text().split("### Move a whole server")[1].split("\n#")[0]
     with httpx.Client(timeout=120, trust_env=False) as http:
 
         def write(server: str, day: int) -> None:

@@ -1,4 +1,4 @@
-"""The Python programs of docs/sensors.md run, and each write counts once although a node is killed."""
+"""The Python programs of docs/programs run, and each write counts once although a node is killed."""
 
 from __future__ import annotations
 

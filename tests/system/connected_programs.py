@@ -1,4 +1,4 @@
-"""The programs of docs/connect.md, set up as the page says, write to three secured nodes; one is killed meanwhile.
+"""The programs of docs/programs, set up as the manual says, write to three secured nodes; one is killed meanwhile.
 
 Run by script/check connect, in a network of its own: the nodes listen on every address there, as their web ports
 speak TLS only then. Every write that was answered with 204 must be stored exactly once.
@@ -216,7 +216,7 @@ def home_assistant(trial: Trial) -> None:
     """Fill in its form, let it write a sensor that changes every second, and read that back with its own sensor."""
     sensors = trial.adapted(HOME_ASSISTANT_SENSORS).replace(trial.token, trial.reading_token)
     (trial.folder / "configuration.yaml").write_text(trial.program("home-assistant.yaml") + sensors, "utf-8")
-    values = values_of(trial.adapted((ROOT / "docs" / "connect.md").read_text("utf-8")))
+    values = values_of(trial.adapted((ROOT / "docs/write/connect.md").read_text("utf-8")))
     port = free_port()
     trial.environment["SETUP_PORT"] = str(port)
     with (
@@ -259,8 +259,9 @@ def python_v3(trial: Trial) -> None:
 
 
 def curl(trial: Trial) -> None:
-    page = (ROOT / "docs" / "connect.md").read_text("utf-8")
-    repeat(trial, trial.adapted(next(line for line in page.splitlines() if line.startswith("    curl "))))
+    page = (ROOT / "docs/write/connect.md").read_text("utf-8")
+    lines = map(str.strip, page.splitlines())
+    repeat(trial, trial.adapted(next(line for line in lines if line.startswith("curl "))))
 
 
 def influx(trial: Trial) -> None:

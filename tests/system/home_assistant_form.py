@@ -25,7 +25,8 @@ _ROW: Final = re.compile(r"^\| ([^|`]+) \| `([^`]+)`", re.MULTILINE)
 
 def values_of(page: str) -> dict[str, str]:
     """Return the values of the page's table, by the names of their fields."""
-    return {FIELDS[label]: value for label, value in _ROW.findall(page.partition("## Home Assistant")[2])}
+    section = page.partition("## Home Assistant")[2].partition("\n## ")[0]
+    return {FIELDS[label]: value for label, value in _ROW.findall(section)}
 
 
 class Owner:

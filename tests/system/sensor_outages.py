@@ -1,4 +1,4 @@
-"""The gRPC sensors of docs/sensors.md lose no reading while three secured nodes fail. Run by script/check sensors.
+"""The gRPC sensors of docs/write/grpc.md lose no reading while three secured nodes fail. Run by script/check sensors.
 
 The programs are unchanged, and built by the page's commands. They all run at once, in a network of namespaces.
 """
@@ -52,7 +52,7 @@ def build(example: Example, folder: Path) -> None:
     shutil.copytree(ROOT / "proto", folder / "proto")
     shutil.copy(PROGRAMS / example.file, folder)
     if example.heading:
-        section = (ROOT / "docs/sensors.md").read_text("utf-8").split(f"### {example.heading}\n")[1]
+        section = (ROOT / "docs/write/grpc.md").read_text("utf-8").split(f"### {example.heading}\n")[1]
         commands = re.findall(r"```bash\n(.*?)```", section, re.DOTALL)[0]
         subprocess.run(["bash", "-euc", commands], cwd=folder, check=True)
 

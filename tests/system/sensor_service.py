@@ -44,7 +44,7 @@ def check_stored(pis, step):
 
 
 def main(packages):
-    unit = re.search(r"```ini\n(.*?)```", (ROOT / "docs/python.md").read_text("utf-8"), re.DOTALL)[1]
+    unit = re.search(r"```ini\n(.*?)```", (ROOT / "docs/write/python.md").read_text("utf-8"), re.DOTALL)[1]
     with House("sensor-service", PIS) as house:
         first, *others = house.boot(*PIS)
         for pi in house.pis:

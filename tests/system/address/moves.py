@@ -29,7 +29,7 @@ from tests.system.house.page import LEFT_OUT, Command, follow, steps_of
 
 pytestmark = pytest.mark.timeout(900)
 
-PAGE: Final = ROOT / "docs" / "mosquitto.md"
+PAGE: Final = ROOT / "docs" / "write" / "mosquitto.md"
 ADDRESS_ON_PAGE: Final = "192.168.1.50"
 SECOND_UNIT: Final = "raftberry-address@*"
 TAKEOVER_S_MAX: Final = 5.0
