@@ -39,10 +39,10 @@ ROWS: Final = (
         f"{limits.SERIES_MAX:,}, or {limits.SERIES_WITH_ROLL_UPS_MAX:,} including their roll-ups. "
         f"Means weighted by time get {limits.SERIES_MAX:,} more, "
         f"and the increases of meters {2 * limits.SERIES_MAX:,}. "
-        f"[Small families](../mqtt.md#passing-devices) get "
+        f"[Small families](mqtt.md#passing-devices) get "
         f"{limits.SERIES_MAX // limits.SERIES_PER_RESERVED:,} more",
     ),
-    ("Series of [text](../readings.md#text)", "as many again"),
+    ("Series of [text](readings.md#text)", "as many again"),
     (
         "Text of a reading",
         f"{limits.TEXT_BYTES_MAX:,} bytes. Line protocol, MQTT and `import` skip a longer text and count it",
@@ -54,11 +54,11 @@ ROWS: Final = (
         "a longer one, and line protocol and MQTT skip the text and count it",
     ),
     (
-        "[Databases and retention policies](../influxql.md#databases-and-retention-policies) that are kept apart",
+        "[Databases and retention policies](influxql.md#databases-and-retention-policies) that are kept apart",
         f"{limits.DATABASES_MAX}, with names and prefixes of {limits.DATABASE_BYTES_MAX} bytes",
     ),
     (
-        "[Origins](../influxql.md#origins) of a series",
+        "[Origins](influxql.md#origins) of a series",
         f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. Beyond {limits.ORIGINS_OWN_BYTES} bytes for "
         f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. All origins have "
         f"{size(limits.ORIGINS_TOTAL_BYTES)} in total. An origin past a limit is skipped and reported, "
@@ -67,11 +67,11 @@ ROWS: Final = (
     (
         "Readings",
         "as many as fit in `storage.size_max`. "
-        "See [the size of a reading](../performance.md#disk-and-memory)",
+        "See [the size of a reading](../start/performance.md#disk-and-memory)",
     ),
     (
         "Name of a sensor, metric, key or producer",
-        f"{limits.NAME_BYTES_MAX} bytes. [Line protocol](../http-api.md) cuts a sensor's name there, "
+        f"{limits.NAME_BYTES_MAX} bytes. [Line protocol](http.md) cuts a sensor's name there, "
         f"and a metric's at {METRIC_BYTES_MAX}, and adds a digest",
     ),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),
@@ -82,10 +82,10 @@ ROWS: Final = (
         f"{size(limits.LABELS_TOTAL_BYTES)} in total. A label counts {limits.LABEL_OVERHEAD_BYTES} "
         "bytes more than it has. Labels past a limit are refused",
     ),
-    ("Display name of a series, [device](../devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
+    ("Display name of a series, [device](../use/devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
     ("Series and devices that you rename or edit", f"{limits.OWNER_DESCRIPTIONS_MAX:,} of each"),
     (
-        "[Ignored topics](../mqtt.md#ignore-topics)",
+        "[Ignored topics](../write/broker.md#ignore-topics)",
         f"{limits.MQTT_FILTERS_MAX} filters with {limits.MQTT_FILTERS_MAX} exceptions each, and "
         f"{size(limits.MQTT_IGNORED_BYTES_MAX)} in total",
     ),
@@ -94,7 +94,7 @@ ROWS: Final = (
         f"{limits.DISCOVERED_SERIES_MAX:,}, with {size(limits.DISCOVERED_BYTES_MAX)} of descriptions",
     ),
     (
-        "Topics that feed series, kept for [limited MQTT users](../broker.md#the-series-of-a-limited-user)",
+        "Topics that feed series, kept for [limited MQTT users](mqtt.md#the-series-of-a-limited-user)",
         f"{size(limits.FEEDS_BYTES_MAX)}. A series counts {limits.FEED_OVERHEAD_BYTES} bytes more than its names",
     ),
     (
@@ -108,9 +108,9 @@ ROWS: Final = (
         f"{limits.KEYS_MAX:,}, with {size(limits.VALUE_BYTES_MAX)} per value and "
         f"{size(limits.KEY_VALUE_BYTES_MAX)} in total",
     ),
-    ("[Wired sensors](../wired.md) of a node", f"{limits.WIRED_SENSORS_MAX}"),
+    ("[Wired sensors](../write/wired.md) of a node", f"{limits.WIRED_SENSORS_MAX}"),
     (
-        "[Spool](../broker.md#without-a-majority) of a node, for its broker and its wired sensors",
+        "[Spool](mqtt.md#without-a-majority) of a node, for its broker and its wired sensors",
         f"{size(limits.SPOOL_BYTES_MAX)}, and {limits.SPOOL_TOPICS_MAX:,} retained topics",
     ),
     ("Members of a cluster", f"{limits.MEMBERS_MAX}, of which {limits.VOTERS_MAX} vote"),
@@ -120,18 +120,18 @@ ROWS: Final = (
         f"{limits.ZONES_MAX} time zones",
     ),
     (
-        "[Corrections](../corrections.md)",
+        "[Corrections](../use/corrections.md)",
         f"{limits.CORRECTIONS_MAX:,}, and {limits.CORRECTIONS_PER_SERIES_MAX} for one series. "
         f"A chain of `continue` has {limits.CONTINUED_SERIES_MAX} series. "
         f"A query previews {limits.PREVIEWED_CORRECTIONS_MAX}",
     ),
     (
-        "[Changes of devices](../devices.md#replace-a-device)",
+        "[Changes of devices](../use/devices.md#replace-a-device)",
         f"{limits.DEVICE_CHANGES_MAX} in {limits.DEVICE_CHANGES_BYTES_MAX // limits.MIB} MiB, and the newest "
         f"{limits.DEVICE_HINTS_MAX} hints. A replaced device has {limits.REPLACED_SERIES_MAX} series",
     ),
     (
-        "[Views and prices](../energy.md)",
+        "[Views and prices](../use/energy.md)",
         f"{limits.VIEWS_MAX} views, {limits.HOME_VIEWS_MAX} of them on Home, each with {limits.VIEW_SERIES_MAX} series "
         f"and a name of {limits.VIEW_NAME_BYTES_MAX} bytes. "
         f"{limits.PRICED_METERS_MAX} meters with {limits.PRICES_PER_METER_MAX} prices each",
@@ -140,7 +140,7 @@ ROWS: Final = (
         "Alarms",
         f"{limits.ALARM_RULES_MAX} alarms, {limits.ALARM_TARGETS_MAX} targets and "
         f"{limits.ALARM_INSTANCES_MAX:,} watched series, {limits.ALARM_METERS_MAX} of them with `--counts-above`. "
-        f"[Small alarms](../alarms.md#limits) get {limits.ALARM_INSTANCES_MAX // limits.SERIES_PER_RESERVED:,} and "
+        f"[Small alarms](alarms.md#limits) get {limits.ALARM_INSTANCES_MAX // limits.SERIES_PER_RESERVED:,} and "
         f"{limits.ALARM_METERS_MAX // limits.SERIES_PER_RESERVED} more",
     ),
     (
@@ -150,7 +150,7 @@ ROWS: Final = (
         f"{limits.REVOKED_TOKENS_MAX:,} were revoked",
     ),
     (
-        "[Logins](../security.md#logins) of browsers",
+        "[Logins](../run/security.md#log-a-browser-in) of browsers",
         f"{limits.LOGINS_MAX}, including links that are not opened yet",
     ),
     (
@@ -158,7 +158,7 @@ ROWS: Final = (
         f"{limits.INVITES_MAX}, each valid for at most {limits.INVITE_TTL_S_MAX // 86_400} days",
     ),
     (
-        "[MQTT broker](../broker.md#limits)",
+        "[MQTT broker](mqtt.md#limits-of-the-broker)",
         f"{limits.BROKER_CONNECTIONS_MAX:,} connections, and {STRANGERS_MAX:,} that have not logged in yet; "
         f"packets of {size(limits.BROKER_PACKET_BYTES_MAX)}; {limits.TOPIC_LEVELS_MAX} levels in a topic; "
         f"{CLIENT_ID_BYTES_MAX:,} bytes in a client id",
@@ -187,7 +187,7 @@ ROWS: Final = (
     ("Watches on a node", f"{limits.WATCHERS_MAX:,}"),
     (
         "Queries at a time on a node",
-        f"{limits.SCANS_MAX}. Further ones wait for up to 2 s. [InfluxQL](../influxql.md#limits) has limits of its own",
+        f"{limits.SCANS_MAX}. Further ones wait for up to 2 s. [InfluxQL](influxql.md#limits) has limits of its own",
     ),
     (
         "Numbered writes whose repetition is recognised",
@@ -196,17 +196,17 @@ ROWS: Final = (
     ),
     (
         "Memory of a node",
-        "See [what a house and a plant need](../performance.md#disk-and-memory)",
+        "See [what a house and a plant need](../start/performance.md#disk-and-memory)",
     ),
     (
         "Disk for readings and log (`storage.size_max`)",
         f"half of the smallest disk of a voter, {size(QUOTA_BYTES_MIN)} to {size(QUOTA_BYTES_MAX)}. From 85% on "
-        "[writes are refused](../readings.md#when-the-disk-is-full)",
+        "[writes are refused](storage.md#the-quota)",
     ),
     (
         "Disk that stays free (`storage.disk_free_min`)",
         f"{size(_DEFAULTS.storage.disk_free_min_bytes)}. "
-        "See [what happens with less](../readings.md#when-the-disk-is-full)",
+        "See [what happens with less](storage.md#the-quota)",
     ),
     ("Port for gRPC and commands", f"{DEFAULT_PORTS['client']}"),
     ("Port for other nodes", f"{DEFAULT_PORTS['peer']}"),

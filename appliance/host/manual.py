@@ -16,7 +16,7 @@ FOLDERS: Final = (
 
 
 def locate_page(page: str) -> str:
-    """Return the path of a manual page such as "docs/wired.md" on this machine, as text for a message.
+    """Return the path of a manual page such as "docs/write/wired.md" on this machine, as text for a message.
 
     If the manual is not installed, the text refers to the source.
     """

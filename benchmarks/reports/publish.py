@@ -1,4 +1,4 @@
-"""Combines the slices of a run into the charts and figures of docs/performance.md and benchmarks/README.md."""
+"""Combines the slices of a run into the charts and figures of docs/start/performance.md and benchmarks/README.md."""
 
 from __future__ import annotations
 

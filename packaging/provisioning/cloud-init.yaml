@@ -1,6 +1,6 @@
 #cloud-config
 # One device of a secured cluster. Fill in the secret and the repository's URL. Only the host name differs between the
-# devices. docs/provisioning.md explains it.
+# devices. docs/run/provisioning.md explains it.
 hostname: pi-1
 package_update: true
 packages: [avahi-daemon, libnss-mdns, curl]

@@ -1,5 +1,5 @@
 # Makes one secured cluster of the hosts in the group `raftberry`, and upgrades it one node at a time.
-# cluster.secret and each token's NAME.token lie beside this file. docs/provisioning.md explains it.
+# cluster.secret and each token's NAME.token lie beside this file. docs/run/provisioning.md explains it.
 - name: Check all hosts, and change nothing
   hosts: raftberry
   become: true

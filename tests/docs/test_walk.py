@@ -1,4 +1,4 @@
-"""The walk through docs/getting-started.md finds the page's commands, and notices output that differs."""
+"""The walk through docs/start/getting-started.md finds the page's commands, and notices output that differs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Follows docs/outside.md on machines. Run by script/check outside.
+"""Follows docs/run/outside.md on machines. Run by script/check outside.
 
 The page's files and commands are used as printed, but for the shared address. Caddy gets the check's certificate in
 place of one from ACME.
@@ -29,7 +29,7 @@ from tests.system.house.machines import HOSTS, NETWORK, Machine, curl, wait_unti
 from tests.system.house.phone import WAIT_MS
 
 SHARED: Final = f"{NETWORK}.50"
-PAGE: Final = (ROOT / "docs/outside.md").read_text("utf-8").replace("192.168.1.50", SHARED)
+PAGE: Final = (ROOT / "docs/run/outside.md").read_text("utf-8").replace("192.168.1.50", SHARED)
 NAME: Final = "sensors.example.org"
 AT_NAME: Final = f"https://{NAME}"
 UNDER_PATH: Final = "https://home.example.org/sensors"

@@ -1,6 +1,6 @@
 """A rolling upgrade, typed on three secured systemd machines one after the other while a sensor writes.
 
-Run by script/check walk --upgrade. Prints the commands and their output, for the steps of docs/upgrade.md. Raises
+Run by script/check walk --upgrade. Prints the commands and their output, for the steps of docs/run/upgrade.md. Raises
 AssertionError if an acknowledged reading is missing on a node, or is there twice.
 """
 

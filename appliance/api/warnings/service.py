@@ -132,7 +132,7 @@ class WarningService(Service):
                 text=f"with the cluster's secret, {name} can join again while a member lists it. Take it off "
                 "cluster.initial_members on all members, and restart them one by one; with Ansible, take it out of "
                 "the inventory, and run the playbook. If it may be in bad hands, only a new secret keeps it out: "
-                f'see "After a theft" in {manual.locate_page("docs/provisioning.md")}',
+                f'see "After a theft" in {manual.locate_page("docs/run/provisioning.md")}',
             )
 
     def _of_settings(self, request: ListWarningsRequest) -> Iterator[ChangeWarning]:

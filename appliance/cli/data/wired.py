@@ -53,7 +53,7 @@ def wired(connection: Connection, output: str) -> None:
     if unreadable := [status.name for status in statuses if status.has_unreadable_wired_sensors]:
         note(f"this token may not read all sensors of {', '.join(unreadable)}: it needs to read 'wired/*'")
     elif not rows and any(status.wired_every_seconds for status in statuses):
-        note(f"{NONE_FOUND}. For the others, see {manual.locate_page('docs/wired.md')}")
+        note(f"{NONE_FOUND}. For the others, see {manual.locate_page('docs/write/wired.md')}")
 
 
 def _row(node: str, sensor: cluster_pb2.WiredSensor) -> Row:

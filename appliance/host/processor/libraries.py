@@ -104,7 +104,7 @@ def _use(library: str) -> None:
 def _remedy(library: str) -> str:
     if library == "numpy":
         return "in a virtual machine, choose the CPU type `host`; an older processor cannot run a node"
-    page = manual.locate_page("docs/install.md")
+    page = manual.locate_page("docs/start/install.md")
     return (
         f'{_rebuild_advice()}; in a virtual machine, the CPU type `host` may do; see "Processors" in {page}'
     )

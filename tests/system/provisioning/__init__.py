@@ -1,1 +1,1 @@
-"""Forms clusters from two files on systemd machines, as docs/provisioning.md says."""
+"""Forms clusters from two files on systemd machines, as docs/run/provisioning.md says."""

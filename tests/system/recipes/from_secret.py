@@ -1,4 +1,4 @@
-"""The recipes of docs/provisioning.md. Each leaves one cluster from a secret, and needs no invite."""
+"""The recipes of docs/run/provisioning.md. Each leaves one cluster from a secret, and needs no invite."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The walk through docs/getting-started.md, on three fresh machines and a phone: script/check walk."""
+"""The walk through docs/start/getting-started.md, on three fresh machines and a phone: script/check walk."""

@@ -1,4 +1,4 @@
-"""Follows docs/getting-started.md: types its commands word for word, and taps on the phone what it says.
+"""Follows docs/start/getting-started.md: types its commands word for word, and taps on the phone what it says.
 
 python -m tests.system.walk [--script] PACKAGE... With --script, the third machine uses script/install. Prints each
 command and the time of each step. Raises AssertionError at the first thing that is not as the page says.
