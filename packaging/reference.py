@@ -36,7 +36,7 @@ This page lists the gRPC API. A sensor needs only [ReadingService](#readingservi
 [the rules for writers](#rules-for-writers), [the errors](#errors), and how to call a node
 [without .proto files](#by-reflection).
 
-[gRPC in other languages](../write/grpc.md) has whole programs, and [Security](../run/security.md) says which rights a call
+[gRPC in other languages](../write/grpc.md) has whole programs, and [the table of rights](cluster.md#who-may-do-what) says which rights a call
 needs. `script/generate` makes this page from [proto/](../../proto), so don't edit it here."""
 
 APPENDIX: Final = """\
@@ -55,7 +55,7 @@ A request holds `Readings` messages in any order, and each message holds reading
 
 - A reading that has its own time needs no sequence number, because a repeated reading replaces itself. The time is in
   nanoseconds. A time in seconds or milliseconds is stored in 1970.
-- A reading without a time gets [the cluster's time](../run/repairs.md#wrong-clocks). Such a write counts
+- A reading without a time gets [the cluster's time](cluster.md#the-clusters-time). Such a write counts
   once, through whichever node it is repeated, if it has a `producer_id` and a `sequence` above 0.
 - **Take a new producer id at each start**, such as a name with random digits. A write that reuses a number of the last
   run is refused or taken for a repeat. Such a write is stored only if each of its readings has its own time, and is
