@@ -82,7 +82,10 @@ ROWS: Final = (
         f"{size(limits.LABELS_TOTAL_BYTES)} in total. A label counts {limits.LABEL_OVERHEAD_BYTES} "
         "bytes more than it has. Labels past a limit are refused",
     ),
-    ("Display name of a series, [device](../use/devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
+    (
+        "Display name of a series, [device](../use/devices.md) or room",
+        f"{limits.DISPLAY_NAME_BYTES_MAX} bytes",
+    ),
     ("Series and devices that you rename or edit", f"{limits.OWNER_DESCRIPTIONS_MAX:,} of each"),
     (
         "[Ignored topics](../write/broker.md#ignore-topics)",
@@ -205,8 +208,7 @@ ROWS: Final = (
     ),
     (
         "Disk that stays free (`storage.disk_free_min`)",
-        f"{size(_DEFAULTS.storage.disk_free_min_bytes)}. "
-        "See [what happens with less](storage.md#the-quota)",
+        f"{size(_DEFAULTS.storage.disk_free_min_bytes)}. See [what happens with less](storage.md#the-quota)",
     ),
     ("Port for gRPC and commands", f"{DEFAULT_PORTS['client']}"),
     ("Port for other nodes", f"{DEFAULT_PORTS['peer']}"),

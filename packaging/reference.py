@@ -36,7 +36,8 @@ This page lists the gRPC API. A sensor needs only [ReadingService](#readingservi
 [the rules for writers](#rules-for-writers), [the errors](#errors), and how to call a node
 [without .proto files](#by-reflection).
 
-[gRPC in other languages](../write/grpc.md) has whole programs, and [the table of rights](cluster.md#who-may-do-what) says which rights a call
+[gRPC in other languages](../write/grpc.md) has whole programs, and
+[the table of rights](cluster.md#who-may-do-what) says which rights a call
 needs. `script/generate` makes this page from [proto/](../../proto), so don't edit it here."""
 
 APPENDIX: Final = """\

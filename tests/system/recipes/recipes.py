@@ -203,7 +203,7 @@ class Recipes:
 
     def diverged(self) -> None:
         house, sound = self._house, self._pis["pi-3"]
-        # The disk forgets only writes. If it forgot an election too, only `verify` could notice (docs/start/promises.md).
+        # The disk forgets only writes. If it forgot an election too, only `verify` could notice (see Promises).
         # So pi-3 leads throughout: with pi-1 during the copy, and then with pi-2.
         sound.sh("raftberry", "transfer", "pi-3")
         self._await_sensor()
