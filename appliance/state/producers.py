@@ -22,7 +22,6 @@ from array import array
 from bisect import insort
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import blake2b
-from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
@@ -45,6 +44,9 @@ WINDOW_MASK: Final = (1 << (limits.PRODUCER_WINDOW + 1)) - 1
 
 _SEPARATOR: Final = "*"
 """The character between the producer and the token in the key of a record. No name holds it."""
+
+_ZERO_64: Final = array("Q", [0])
+_ZERO_32: Final = array("I", [0])
 
 _NO_TOKENS: Final[Mapping[str, CreateToken]] = MappingProxyType({})
 
@@ -234,10 +236,12 @@ class Producer:
         fingerprints = self.fingerprints
         results = self.results
         subjects = self.subjects
-        self.indexes = array("Q", bytes(8 * size))
-        self.fingerprints = array("I", bytes(4 * size))
-        self.results = array("Q", bytes(8 * size)) if results else array("Q")
-        self.subjects = array("Q", bytes(8 * size)) if subjects else array("Q")
+        self.indexes = _ZERO_64 * size
+        self.fingerprints = _ZERO_32 * size
+        if results:
+            self.results = _ZERO_64 * size
+        if subjects:
+            self.subjects = _ZERO_64 * size
         sequence = max(self.highest - min(old, size) + 1, 1)
         while sequence <= self.highest:
             # Copy up to where either buffer wraps around. A large fleet resizes a producer with each write.
@@ -403,19 +407,21 @@ class ProducerTable:
 
         Return False, with nothing changed, for any other, and if the producer has also written with another token.
         """
-        producer_id, token = operation.producer_id, operation.token
+        producer_id, token, sequence = operation.producer_id, operation.token, operation.sequence
         key = producer_id + _SEPARATOR + token if token else producer_id
         records = self.records
         producer = records.get(key)
-        if producer is None or operation.sequence != producer.highest + 1 or not self.requires_comparison:
+        if producer is None or sequence != producer.highest + 1 or not self.requires_comparison:
             return False
         if len(self._tokens_of.get(producer_id, ())) + (producer_id in records) != 1:
             return False
         self.captures.before_change(producer)
-        if not producer.record_next(
-            fingerprint, index, operation.times_checksum, _digest(subject) if token else 0
-        ):
-            return False
+        result, digest = operation.times_checksum, _digest(subject) if token else 0
+        if not producer.record_next(fingerprint, index, result, digest):
+            self._details_count -= len(producer.indexes)
+            producer.reserve(sequence)
+            producer.record(sequence, fingerprint=fingerprint, index=index, result=result, subject=digest)
+            self._count(producer)
         records[key] = records.pop(key)
         if self._grown.pop(key, None):
             self._grown[key] = producer
@@ -431,11 +437,11 @@ class ProducerTable:
         One call frees at most about as many details as one operation can add.
         """
         added_max = DETAILS_MAX if self.requires_comparison else LEGACY_DETAILS_MAX
-        for producer in list(islice(self._grown.values(), added_max // DETAILS_MIN)):
+        for _ in range(min(added_max // DETAILS_MIN, len(self._grown))):
+            producer = self._grown.pop(next(iter(self._grown)))
             self.captures.before_change(producer)
-            self._uncount(producer)
+            self._details_count -= len(producer.indexes) - DETAILS_MIN
             producer.resize(DETAILS_MIN)
-            self._count(producer)
             self.dirty.add(producer.producer_id)
             if self._details_count <= limits.PRODUCER_DETAILS_MAX:
                 return

@@ -42,6 +42,7 @@ _KNOWN_OVERHEAD_BYTES: Final = 350
 """The size of the Python objects of one message in that cache."""
 
 _INT64: Final = struct.Struct("<q")
+_READING: Final = struct.Struct("<qqq")
 
 SmallWrite = tuple[bytes, bytes, bytes, SeriesKey]
 """Rows, times and values as columns of int64, and the key of the first series. A NamedTuple would be slow to make."""
@@ -103,7 +104,9 @@ class SmallWrites:
             self._store_merged(writes, now)
             return count
         for rows, times, values, _ in writes:
-            if self._is_one_by_one(len(rows) // 8):
+            if len(rows) == 8:
+                self._store_each([_READING.unpack(rows + times + values)], now)
+            elif self._is_one_by_one(len(rows) // 8):
                 columns = (
                     memoryview(rows).cast("q"),
                     memoryview(times).cast("q"),

@@ -37,9 +37,7 @@ def sender_of(call: Context, caller: Caller) -> tuple[Sender, Connection | None]
 
     Writes without a connection are delayed only by the write budget.
     """
-    peer = call.peer()
-    sender = _sender(token_of(caller), peer)
-    return sender, Connection(sender, peer) if sender.address else None
+    return _origin(token_of(caller), call.peer())
 
 
 def note_write(arrivals: Arrivals, sender: Sender, raw: bytes) -> None:
@@ -66,12 +64,13 @@ def note_time_in_1970(arrivals: Arrivals, sender: Sender, time_ns: int) -> None:
 def note_end(arrivals: Arrivals, call: Context) -> None:
     """Record an ended call in the arrivals as a refusal, if it was a write and has failed."""
     if call.details() and call.method in _WRITES:
-        note_refusal(arrivals, _sender("", call.peer()), call.code(), call.details())
+        note_refusal(arrivals, _origin("", call.peer())[0], call.code(), call.details())
 
 
-@lru_cache(maxsize=1_024)
-def _sender(name: str, peer: str) -> Sender:
-    return Sender(Way.GRPC, name, address=host_of(peer))
+@lru_cache(maxsize=2_048)
+def _origin(name: str, peer: str) -> tuple[Sender, Connection | None]:
+    sender = Sender(Way.GRPC, name, address=host_of(peer))
+    return sender, Connection(sender, peer) if sender.address else None
 
 
 @lru_cache(maxsize=2_048)

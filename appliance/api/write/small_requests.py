@@ -30,7 +30,7 @@ from appliance.node.status.arrivals import Sender
 from appliance.tsdb.encoding.batch_codec import encode_series, encode_time_bytes
 from appliance.tsdb.series.fingerprints import columns_header, part_header, times_checksum
 from appliance.util.bounded_cache import BoundedCache
-from raftberry.internal.v1 import command_pb2
+from raftberry.internal.v1 import command_pb2, wire_pb2
 
 SMALL_BYTES_MAX: Final = 8 * limits.MIB
 """The size of the cache of forms: about 3,500 sensors with five values each."""
@@ -43,12 +43,13 @@ _layout: Final = lru_cache(maxsize=256)(struct.Struct)
 """Sensors whose names have the same lengths share one."""
 
 
-class _Form(Struct, frozen=True):
+class _Form(Struct):
     """The elements of a request without their times and values. `caller` may write all its series.
 
     layout: cuts each element into four: the bytes up to its times, the times, a tag with a length, and the values.
     fixed: the first and third of these. series: the encoded column.
     headers: what the fingerprint holds besides times and values. If each element has one reading, there is one for all.
+    numbering: what follows the elements up to the sequence's value, with the last producer. Empty if there was none.
     """
 
     layout: struct.Struct
@@ -57,6 +58,8 @@ class _Form(Struct, frozen=True):
     series: bytes
     headers: tuple[bytes, ...]
     caller: Caller
+    producer_id: str = ""
+    numbering: bytes = b""
 
 
 class SmallRequests:
@@ -80,9 +83,20 @@ class SmallRequests:
         parts = form.layout.unpack_from(raw)
         if parts[::2] != form.fixed or (caller.is_limited and caller is not form.caller):
             return None
-        if (rest := read_rest(raw, form.layout.size)) is None:
+        end = form.layout.size
+        numbering = form.numbering
+        if (
+            numbering
+            and raw.startswith(numbering, end)
+            and (sequence := _sequence_in(raw[end + len(numbering) :]))
+        ):
+            return self._operation(form, parts, form.producer_id, sequence, sender)
+        if (rest := read_rest(raw, end)) is None:
             return None
-        return self._operation(form, parts, validate.producer(*rest), rest[1], sender)
+        producer_id = validate.producer(*rest)
+        if rest[1]:
+            form.producer_id, form.numbering = producer_id, _numbering(producer_id)
+        return self._operation(form, parts, producer_id, rest[1], sender)
 
     def learn(
         self, raw: bytes, signature: Signature, few: FewElements, caller: Caller, sender: Sender | None
@@ -100,7 +114,7 @@ class SmallRequests:
             headers = tuple(map(part_header, few.keys, few.counts, few.kinds))
             series = series.repeat(few.counts)
         form = _Form(layout, parts[::2], len(series), encode_series(series), headers, caller)
-        size_bytes = _OVERHEAD_BYTES + _ELEMENT_OVERHEAD_BYTES * len(few.keys) + 2 * layout.size
+        size_bytes = _OVERHEAD_BYTES + _ELEMENT_OVERHEAD_BYTES * len(few.keys) + 2 * len(raw)
         self._forms.put(signature, form, size_bytes)
         return self._operation(form, parts, few.producer_id, few.sequence, sender)
 
@@ -137,6 +151,22 @@ def _format_of(places: Sequence[tuple[int, int, int]]) -> str:
         codes.append(f"{time_at - begin}s{size}s{value_at - time_at - size}s{size}s")
         begin = end
     return "".join(codes)
+
+
+def _numbering(producer_id: str) -> bytes:
+    return wire_pb2.WriteRequestParts(producer_id=producer_id.encode(), sequence=1).SerializeToString()[:-1]
+
+
+def _sequence_in(rest: bytes) -> int:
+    """Return the value of bytes that are exactly one varint of up to 63 bits, or else 0."""
+    if not 0 < len(rest) < 10 or rest[-1] > 0x7F:
+        return 0
+    value = rest[-1]
+    for byte in rest[-2::-1]:
+        if byte < 0x80:
+            return 0
+        value = value << 7 | byte & 0x7F
+    return value
 
 
 def _by_part(form: _Form, parts: tuple[bytes, ...]) -> bytes:

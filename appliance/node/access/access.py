@@ -18,7 +18,7 @@ from appliance.errors import NoLeader, PermissionDenied, RateLimited, Unauthenti
 from appliance.limits import SCOPE_BYTES_MAX, TOKENS_MAX
 from appliance.names.globs import is_pattern, matcher
 from appliance.names.spelling import spellings
-from appliance.node.access.tokens import hash_token
+from appliance.node.access.tokens import hash_bearer
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -251,7 +251,7 @@ class Access:
             )
         if authorization[: len(_BEARER)].lower() != _BEARER:
             raise Unauthenticated(f"the authorization is not `Bearer TOKEN`; {_HOW}")
-        digest = hash_token(authorization[len(_BEARER) :].strip())
+        digest = hash_bearer(authorization[len(_BEARER) :].strip())
         record = self._table().by_hash.get(digest)
         if record is None:
             self._callers.pop(digest, None)

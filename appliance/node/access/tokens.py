@@ -14,11 +14,13 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
+from functools import lru_cache
 from typing import BinaryIO, Final
 
 from msgspec import Struct
 
 from appliance.errors import InvalidArgument
+from appliance.limits import TOKENS_MAX
 from appliance.util.marked_text import unmarked
 
 TOKEN_PREFIX: Final = "rbt1_"
@@ -82,9 +84,20 @@ def read_word(file: BinaryIO) -> str:
     return unmarked(file.read(16 * _TEXT_LENGTH)).decode(errors="replace").strip()
 
 
+def hash_bearer(token: str) -> bytes:
+    """Return `hash_token` of the token of a request. Sensors send the same one with each write."""
+    return _recent_hash(token) if len(token) <= _CACHED_CHARACTERS_MAX else hash_token(token)
+
+
 def hash_token(text: str) -> bytes:
     """Return the hash that the cluster stores. It need not be slow: the text's 32 random bytes can't be guessed."""
     return hashlib.sha256(text.encode()).digest()
+
+
+_CACHED_CHARACTERS_MAX: Final = 200
+"""The cache holds no longer text, so that a stranger's headers cannot make it large."""
+
+_recent_hash: Final = lru_cache(maxsize=TOKENS_MAX)(hash_token)
 
 
 def _format(prefix: str, secret: Secret) -> str:

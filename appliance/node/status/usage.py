@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from appliance.limits import TOKENS_MAX
 from appliance.model import MemberId
-from appliance.node.access.tokens import hash_token
+from appliance.node.access.tokens import hash_bearer
 from appliance.node.status.arrivals import DETAIL_CHARACTERS_MAX, shown
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
@@ -71,7 +71,7 @@ class Usage:
         if not authorization:
             return ""
         known = self._table().by_hash
-        digest = hash_token(authorization.partition(" ")[2].strip())
+        digest = hash_bearer(authorization.partition(" ")[2].strip())
         if (record := known.get(digest)) is None:
             return ""
         if (use := self._tokens.get(digest)) is None:

@@ -7,7 +7,7 @@ relies on both (see proposals.py). A sender's numbers only rise, in all terms. L
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from appliance.limits import PROPOSALS_PENDING_BYTES_MAX, PROPOSALS_PENDING_MAX
 from appliance.model import MemberId
@@ -25,15 +25,12 @@ class Refuse(Protocol):
     ) -> None: ...
 
 
-class _Forwarded(NamedTuple):
-    term: int
-    operation: bytes
-
-
 class ForwardQueue:
     def __init__(self, refuse: Refuse) -> None:
         self._refuse = refuse
-        self._queue: deque[_Forwarded] = deque()
+        self._queue: deque[bytes] = deque()
+        """The operations that were forwarded in `_term`."""
+
         self._bytes = 0
         self._reports: dict[MemberId, bytes] = {}
         """One report of each sender passes the queue and its limits. If it is late, the leader notifies again."""
@@ -55,7 +52,7 @@ class ForwardQueue:
         self.entered_term(frame.term)
         overloaded: list[int] = []
         without_space: list[int] = []
-        for request, operation in zip(frame.forward.requests, frame.forward.operations, strict=True):
+        for request, operation in zip(frame.forward.requests[:], frame.forward.operations[:], strict=True):
             if self.has_taken(member, frame.boot_count, request):
                 continue
             self._taken[member] = (frame.boot_count, request)
@@ -68,7 +65,7 @@ class ForwardQueue:
             if len(self._queue) >= PROPOSALS_PENDING_MAX or self._bytes > PROPOSALS_PENDING_BYTES_MAX:
                 overloaded.append(request)
                 continue
-            self._queue.append(_Forwarded(frame.term, operation))
+            self._queue.append(operation)
             self._bytes += len(operation)
         if overloaded:
             self._refuse(member, overloaded, is_overload=True)
@@ -88,8 +85,8 @@ class ForwardQueue:
     def fill(self, entry: NextEntry, term: int) -> None:
         """Move this term's operations into `entry`, in their order, while they fit."""
         queue = self._queue
-        while queue and queue[0].term == term and entry.has_capacity(len(queue[0].operation)):
-            operation = queue.popleft().operation
+        while queue and term == self._term and entry.has_capacity(len(queue[0])):
+            operation = queue.popleft()
             self._bytes -= len(operation)
             entry.add(operation)
 

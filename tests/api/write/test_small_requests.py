@@ -60,14 +60,16 @@ def test_a_message_that_is_long_enough_to_be_compressed_is_compressed():
 
 def test_a_message_with_any_changed_byte_is_read_as_if_its_form_were_unknown():
     rng, node = random.Random(2), WritingNode()
-    whole = request_of(*message(rng, [1, 2, 1]), sequence=3)
+    whole = request_of(*message(rng, [1, 2, 1]), sequence=70_000)
     node.write(whole)
     for at in range(len(whole)):
-        raw = whole[:at] + bytes([whole[at] ^ rng.choice([1, 8, 0x18, 0x80])]) + whole[at + 1 :]
-        node.convert(whole)
-        found = outcome(node, raw)
-        node.requests = write_request.WriteRequests(node)
-        assert found == outcome(node, raw)
+        for mask in (1, 0x18, 0x80):
+            raw = whole[:at] + bytes([whole[at] ^ mask]) + whole[at + 1 :]
+            node.requests = write_request.WriteRequests(node)
+            expected = outcome(node, raw)
+            node.convert(whole)
+            node.convert(whole)
+            assert outcome(node, raw) == expected
 
 
 def test_sensors_whose_metrics_change_are_told_apart():
