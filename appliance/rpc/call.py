@@ -53,6 +53,7 @@ class Call:
         "_loop",
         "_metadata",
         "_on_end",
+        "_peer",
         "_reset",
         "_trailing",
         "_write_flags",
@@ -77,6 +78,7 @@ class Call:
         self._metadata = event.invocation_metadata
         self._deadline_s: float = event.call_details.deadline
         self.method: str = event.call_details.method.decode("utf-8", "replace")
+        self._peer = ""
         self._loop = loop
         self._completions = completions
         self._on_end: tuple[Callable[[Call], None], ...] = (on_end,)
@@ -110,8 +112,9 @@ class Call:
         return None if self._deadline_s > FOREVER_S else max(self._deadline_s - time.time(), 0.0)
 
     def peer(self) -> str:
-        name: str = self._call.peer().decode("utf-8", "replace")
-        return name
+        if not self._peer:
+            self._peer = self._call.peer().decode("utf-8", "replace")
+        return self._peer
 
     def auth_context(self) -> Mapping[str, Sequence[bytes]]:
         return {key.decode(): values for key, values in core.auth_context(self._call).items()}

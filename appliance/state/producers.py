@@ -350,18 +350,19 @@ class ProducerTable:
         keys = (producer_key(producer_id, token) for token in ("", *self._tokens_of.get(producer_id, ())))
         return any(key in self.records and self.records[key].highest >= operation.sequence for key in keys)
 
-    def applied_index_of(
-        self, producer_id: str, sequence: int, *, token: str, fingerprint: int, result: int
-    ) -> int:
-        """Return the index at which exactly this operation was applied under this token, or 0 if none is known."""
-        producer = self.records.get(producer_key(producer_id, token))
+    def applied_index_of(self, operation: Operation) -> int:
+        """Return the index at which exactly this batch was applied under its token, or 0 if none is known."""
+        producer = self.records.get(producer_key(operation.producer_id, operation.token))
+        sequence = operation.sequence
+        if producer is None or sequence > producer.highest:
+            return 0
         try:
-            if producer is None or not self.requires_comparison or not producer.is_seen(sequence):
+            if not self.requires_comparison or not producer.is_seen(sequence):
                 return 0
-            first = producer.first_time(sequence, fingerprint)
+            first = producer.first_time(sequence, operation.write_batch.fingerprint)
         except (SequenceReused, SequenceTooOld):
             return 0
-        return first.index if first.result == result else 0
+        return first.index if first.result == operation.times_checksum else 0
 
     def record(
         self,

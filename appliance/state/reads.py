@@ -213,13 +213,7 @@ class StateReads:
         """Return the result for a batch that exactly repeats an applied one. With None, only `apply` can tell."""
         if not (operation.sequence and operation.HasField("write_batch")):
             return None
-        index = self._tables.producers.applied_index_of(
-            operation.producer_id,
-            operation.sequence,
-            token=operation.token,
-            fingerprint=operation.write_batch.fingerprint,
-            result=operation.times_checksum,
-        )
+        index = self._tables.producers.applied_index_of(operation)
         return OperationResult(Verdict.DUPLICATE, index, self.position.term) if index else None
 
     def remembers_producer(self, key: str) -> bool:

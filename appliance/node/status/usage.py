@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -44,7 +44,7 @@ class _TokenUse(Struct):
     refusal: str = ""
 
 
-class _Sensor(NamedTuple):
+class _Sensor(Struct, frozen=True):
     token: str
     address: str
     agent: str
