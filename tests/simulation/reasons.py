@@ -1,8 +1,8 @@
 """The only reasons for which a checker lets a broken rule pass, or a fault is not made.
 
-Invariant: each value is the passage of docs/start/promises.md that allows it, and test_reasons.py finds it there.
-Those about an old release are in docs/reference/releases.md. A reason excuses one reading or message, never the rest of
-a run.
+Invariant: each value is the passage of docs/start/promises.md or docs/reference/exceptions.md that allows it, and
+test_reasons.py finds it there. Those about an old release are in docs/reference/releases.md. A reason excuses one
+reading or message, never the rest of a run.
 """
 
 from __future__ import annotations

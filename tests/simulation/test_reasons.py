@@ -14,7 +14,8 @@ ONLY_WITH_0_2 = (Reason.BEFORE_SPOOLS, Reason.BEFORE_STORED_TIME)
 
 @pytest.mark.parametrize("reason", [reason for reason in Reason if reason not in ONLY_WITH_0_2])
 def test_a_reason_is_in_promises(reason: Reason) -> None:
-    assert reason.value in (DOCS / "start/promises.md").read_text()
+    pages = ("start/promises.md", "reference/exceptions.md")
+    assert any(reason.value in (DOCS / page).read_text() for page in pages)
 
 
 @pytest.mark.parametrize("reason", ONLY_WITH_0_2)

@@ -10,6 +10,7 @@ import itertools
 import re
 import shlex
 import sys
+import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -51,7 +52,8 @@ WITHOUT_ACME: Final = """
 def blocks(title: str) -> list[str]:
     """Return the code blocks of a section of the page."""
     section = PAGE.partition(f"# {title}\n")[2].partition("\n##")[0]
-    return re.findall(r"^```\w+\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)
+    found = re.findall(r"^ *```\w+\n(.*?)\n *```$", section, re.MULTILINE | re.DOTALL)
+    return [textwrap.dedent(block) for block in found]
 
 
 def changed(text: str, pattern: str, replacement: str) -> str:
