@@ -367,10 +367,11 @@ class Engine:
         log = self._replica.log
         was_vote_durable = log.is_vote_durable
         log.made_durable(sequence)
+        self._guard.on_durable()
         if log.is_vote_durable and not was_vote_durable:
             # H58: the votes and requests of this term leave only now, and need their time.
             self._election.postpone()
-        self._guard.on_durable()
+            self._reschedule()
         if self.is_leader:
             return not self._guard.waits_for_acks
         if self._promises.is_blocked:
