@@ -164,9 +164,6 @@ class Household:
         self.is_resting = False
         """True while the sensor writes nothing."""
 
-        self.on_served: Callable[[Machine], None] = lambda _: None
-        """Called with the machine that has acknowledged an operation."""
-
     def start(self) -> None:
         """Set the alarms as soon as a node accepts them, then let the sensor write."""
         self._set([set_alarm_target(TARGET), *map(set_alarm, (HOT, QUIET, SPIKE))], self._begin)
@@ -294,8 +291,6 @@ class Household:
             nonlocal is_told
             if not is_told:
                 is_told = True
-                if isinstance(outcome, OperationResult):
-                    self.on_served(process.machine)
                 done(outcome)
 
         def submit() -> None:

@@ -13,9 +13,12 @@ from typing import TYPE_CHECKING
 
 from appliance.node.status.leader_problems import slow_leader_problem
 from appliance.node.status.waiting_writes import waiting_problem
+from appliance.replication.writes.group_commit import Timing
+from appliance.replication.writes.outcome import Done, Outcome
 from appliance.state import OperationResult
 from appliance.state.operations import put_key
 from appliance.times.nanoseconds import TIME_MAX
+from raftberry.internal.v1.command_pb2 import Operation
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.history import Attempted
 from tests.simulation.node import Machine, Process
@@ -64,6 +67,21 @@ class _Sensor(Client):
         # It repeats nothing, so the load stays the same.
         self.is_stopped = True
 
+    def count_other_callers(self) -> None:
+        """Count the household's writes and the node's own too, since its problem ends with any caller's success."""
+        writes = _process_of(self.machine).core.writes
+        submit = writes.submit
+
+        def submit_and_note(operation: Operation, deadline_ns: int, done: Done, timing: Timing) -> None:
+            def note(outcome: Outcome) -> None:
+                if isinstance(outcome, OperationResult):
+                    self.served_ns = self._schedule.now_ns
+                done(outcome)
+
+            submit(operation, deadline_ns, note, timing)
+
+        vars(writes)["submit"] = submit_and_note
+
     def _operation(self, kind: str, identity: int) -> tuple[Sent, str]:
         if kind != "put":
             return super()._operation(kind, identity)
@@ -81,20 +99,14 @@ class _AlarmWatch:
 
     def __init__(self, world: World, sensors: Sequence[_Sensor]) -> None:
         self._world = world
-        self._sensors = sensors
         self._logged_ns: dict[int, int] = {}
         """When each event was first seen on any node."""
 
         self._told_ns = world.schedule.now_ns
         self._earlier = set(world.phone.received)
-        world.household.on_served = self._note_served
+        for sensor in sensors:
+            sensor.count_other_callers()
         world.household.resume(("good", "bad", "restless"))
-
-    def _note_served(self, machine: Machine) -> None:
-        """Count the household's writes too, since the node's problem ends with any caller's success."""
-        for sensor in self._sensors:
-            if sensor.machine is machine:
-                sensor.served_ns = self._world.schedule.now_ns
 
     def check(self) -> None:
         world = self._world
