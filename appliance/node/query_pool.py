@@ -135,6 +135,13 @@ class QueryTask:
         self._pool.give_way(self)
         self._since_ns = self._pool.monotonic_ns()
 
+    def begin_next(self) -> None:
+        """Return to the highest level, in a task that answers a bounded number of short queries in a row."""
+        self._count_time()
+        self._since_ns = self._pool.monotonic_ns()
+        self._yield_at_ns -= self._used_ns
+        self._used_ns = 0
+
     def mark_large(self) -> None:
         """Note that the query has begun to collect what may become tens of megabytes."""
         self._is_large = True

@@ -122,3 +122,18 @@ def test_a_query_waits_for_the_loop_once_in_each_slice() -> None:
     task.submit(compute).result(PATIENCE_S)
     pool.stop()
     assert waits_ns == [SLICE_NS, 2 * SLICE_NS + 1]
+
+
+def test_a_task_of_many_short_queries_does_not_sink_behind_older_long_ones(pool) -> None:
+    older, task = pool.new_task(), pool.new_task()
+
+    def compute(one, *, is_in_parts: bool) -> None:
+        for _ in range(20):
+            CLOCK.now_ns = getattr(CLOCK, "now_ns", 0) + LEVELS_NS[-1] // 10
+            if is_in_parts:
+                one.begin_next()
+            one.check()
+
+    older.submit(lambda: compute(older, is_in_parts=False)).result(PATIENCE_S)
+    task.submit(lambda: compute(task, is_in_parts=True)).result(PATIENCE_S)
+    assert task.priority() < older.priority()

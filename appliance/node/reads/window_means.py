@@ -36,9 +36,13 @@ def begin_window_means(
             raise _Abandoned
 
     def results() -> Iterator[WindowMeans]:
+        found = [WindowMeans(windows.column(()), windows.column((), 0.0), None)] * len(series)
         with suppress(_Abandoned):
-            for means, is_rolled in zip(scan.window_means(kinds, windows), are_rolled, strict=True):
-                yield means._replace(time_means=None) if is_rolled else means
+            for position, means in scan.window_means(kinds, windows):
+                found[position] = means._replace(time_means=None) if are_rolled[position] else means
+                # As one long query, twenty fast series would wait behind every older one, such as a median of a day.
+                task.begin_next()
+            yield from found
 
     kinds = [kind_of(state, names) for names in series]
     are_rolled = [_may_need_roll_ups(state, names, windows.start) for names in series]

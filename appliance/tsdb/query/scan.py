@@ -211,8 +211,10 @@ class Scan:
         order = piece.series.argsort()
         return Piece(*(column[order] for column in piece))
 
-    def window_means(self, kinds: Sequence[SeriesKind], windows: Windows) -> list[WindowMeans]:
-        """Return the plain and the time-weighted means of each series, as a chart has them. None may hold text."""
+    def window_means(
+        self, kinds: Sequence[SeriesKind], windows: Windows
+    ) -> Iterator[tuple[int, WindowMeans]]:
+        """Yield the plain and the time-weighted means of series of numbers, as `read_window_means` does."""
         return read_window_means(self._chosen, self._store, kinds, windows, self._check)
 
     def statistics(

@@ -80,14 +80,15 @@ def read_window_means(
     kinds: Sequence[SeriesKind],
     windows: Windows,
     check: Callable[[], None],
-) -> list[WindowMeans]:
-    """Return the means of each chosen series of numbers. Roll-ups do not stand in for dropped readings."""
-    found: dict[int, WindowMeans] = {}
+) -> Iterator[tuple[int, WindowMeans]]:
+    """Yield the position and the means of the chosen series of numbers. Those without readings may be left out.
+
+    Roll-ups do not stand in for dropped readings.
+    """
     first = windows.start - MARGIN_NS
     positions = chosen.meeting(chosen.refs.argsort(), first, windows.last)
-    empty = WindowMeans(windows.column(()), windows.column((), 0.0), None)
     if not len(positions):
-        return [empty] * len(chosen)
+        return
     head = chosen.head.narrowed(
         np.sort(chosen.rows[positions]), TIME_MIN, TIME_MAX, singles_max=HEAD_READINGS_MAX
     )
@@ -103,14 +104,13 @@ def read_window_means(
         chosen, store, positions, first=first, last=windows.last, check=check, at_once=PIECE_READINGS
     ):
         if isinstance(part, LongSeries):
-            found[part.position] = means_of(part.position).alone()
+            yield part.position, means_of(part.position).alone()
             continue
         edges = pairwise([0, *part.counts.cumsum().tolist()])
         for position, (begin, end) in zip(part.series.tolist(), edges, strict=True):
             bits = part.values[begin:end]
             values = bits.view(np.float64) if chosen.kinds[position] == FLOAT_KIND else bits
-            found[position] = means_of(position).of_readings(Columns(part.times[begin:end], values))
-    return [found.get(position, empty) for position in range(len(chosen))]
+            yield position, means_of(position).of_readings(Columns(part.times[begin:end], values))
 
 
 class _Series:
