@@ -15,7 +15,7 @@ import math
 import time
 from array import array
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -24,11 +24,13 @@ from starlette.requests import Request
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
+from appliance.node.query_pool import SLOTS
 from appliance.node.reads.liveness import stopped_after_ns
 from appliance.node.standby import AnyNode
-from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.query.gaps.reporting_intervals import SilenceLimits
+from appliance.tsdb.query.many import LONG_READINGS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.query.window_means import WindowMeans, Windows
 from appliance.web.views.names import Name
@@ -204,30 +206,47 @@ class Curves:
 
     async def _read(self, asked: Sequence[_Asked]) -> dict[Name, Curve]:
         """Read and cache the curves. Requests take turns at the readers, query by query."""
-        node = self._node
-        async with self._readers:
-            corrections = node.state.corrections.present
-            start_ns, width_ns = asked[0].begin_ms * MILLISECOND_NS, WINDOW_MS * MILLISECOND_NS
-            windows = Windows(start_ns, width_ns, WINDOW_COUNT, node.cluster_clock.wall_ns())
-            async with aclosing(await node.window_means([one.name for one in asked], windows)) as scan:
-                all_means = [means async for batch in scan for means in batch]
+        corrections = self._node.state.corrections.present
+        all_means: dict[Name, WindowMeans] = {}
         curves: dict[Name, Curve] = {}
-        pending = zip(asked, all_means, strict=True)
+        pending = iter(asked)
+
+        async def read_means(names: list[Name]) -> None:
+            all_means.update(zip(names, await self._means(names, asked[0].begin_ms), strict=True))
 
         async def complete_pending() -> None:
-            for one, means in pending:
-                curve = curves[one.name] = await self._completed(one, means, corrections)
+            for one in pending:
+                curve = curves[one.name] = await self._completed(one, all_means[one.name], corrections)
                 self._cached.pop(one.name, None)
                 self._cached[one.name] = curve
                 if len(self._cached) > CURVES_MAX:
                     self._cached.popitem(last=False)
 
-        # An error waits for the other reads, so that none outlives the request.
-        workers = [complete_pending() for _ in range(READS_AT_ONCE)]
-        for error in await asyncio.gather(*workers, return_exceptions=True):
-            if error is not None:
-                raise error
+        await _all_of(map(read_means, self._groups([one.name for one in asked])))
+        await _all_of(complete_pending() for _ in range(READS_AT_ONCE))
         return curves
+
+    def _groups(self, names: list[Name]) -> list[list[Name]]:
+        """Split the series into reads. Slow ones share their row groups.
+
+        Fast ones share nothing, and use all of the pool's slots, so that a long query does not take half of the time.
+        """
+        state = self._node.state
+        fast = [
+            name
+            for name in names
+            if (series := state.find_series(*name))
+            and series.reading_count > LONG_READINGS * max((series.last_time - series.first_time) / DAY_NS, 1)
+        ]
+        slow = [name for name in names if name not in fast]
+        return [group for group in (slow, *(fast[slot::SLOTS] for slot in range(SLOTS))) if group]
+
+    async def _means(self, names: list[Name], begin_ms: int) -> list[WindowMeans]:
+        async with self._readers:
+            now_ns = self._node.cluster_clock.wall_ns()
+            windows = Windows(begin_ms * MILLISECOND_NS, WINDOW_MS * MILLISECOND_NS, WINDOW_COUNT, now_ns)
+            async with aclosing(await self._node.window_means(names, windows)) as scan:
+                return [means async for batch in scan for means in batch]
 
     async def _totals(self, name: Name, begin_ms: int, *wanted: Aggregation) -> list[float | None]:
         """Return one value for each aggregation in `wanted`, over the series' readings from `begin_ms` until now."""
@@ -347,6 +366,13 @@ class Curves:
                     math.nan if value is None else value
                 )
         return report.silence_limits
+
+
+async def _all_of(reads: Iterable[Awaitable[None]]) -> None:
+    """Run the reads at once. An error waits for the others, so that none outlives the request."""
+    for error in await asyncio.gather(*reads, return_exceptions=True):
+        if error is not None:
+            raise error
 
 
 def _rounded(values: Sequence[float]) -> list[float | None]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import numpy as np
 import pytest
 
@@ -138,6 +140,21 @@ async def test_measurements_take_no_query_of_their_own() -> None:
         specs = spy_on_queries(node)
         await curves_of(node, names)
         assert specs == []
+
+
+async def test_slow_series_are_read_together_and_fast_ones_in_both_slots(monkeypatch) -> None:
+    monkeypatch.setattr("appliance.web.views.curves.LONG_READINGS", 1_000)
+    random = np.random.default_rng(1)
+    intervals_ns = {"a": MINUTE_NS, "b": HOUR_NS, "c": MINUTE_NS, "d": MINUTE_NS, "e": HOUR_NS}
+    names = [(sensor, "temperature") for sensor in intervals_ns]
+    async with memory_node(now_ns=NOW) as node:
+        for name in names:
+            await write(node, name, every(intervals_ns[name[0]], random, NOW - 2 * DAY_NS), random)
+        node.window_means = mock.AsyncMock(wraps=node.window_means)
+        for name, curve in zip(names, await curves_of(node, names), strict=True):
+            np.testing.assert_allclose(curve.means, await charted(node, name))
+        reads = ["".join(sensor for sensor, _ in call.args[0]) for call in node.window_means.call_args_list]
+        assert reads == ["be", "ad", "c"]
 
 
 async def test_roll_ups_stand_in_for_dropped_readings() -> None:
