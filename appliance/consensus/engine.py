@@ -51,6 +51,8 @@ class Engine:
     commit_index = cast(int, property(attrgetter("_core.raftCommitIndex")))
     applied_index = cast(int, property(attrgetter("_core.raftLastApplied")))
     leader_commit_index = cast(int, property(attrgetter("_guard.leader_commit_index")))
+    live_round = cast(tuple[int, int], property(attrgetter("_guard.live_round")))
+    overtaking_round = cast(tuple[int, int], property(attrgetter("_guard.overtaking_round")))
 
     def __init__(
         self,
@@ -588,7 +590,7 @@ class Engine:
     def _check_pace(self) -> None:
         """Overtake late frames and give way if the link fails, once per heartbeat. Call it just before a round."""
         if self._overtaking.is_due():
-            self._slow_link.sample(self._overtaking.send_heartbeats(self.commit_index))
+            self._slow_link.sample(self._overtaking.send_heartbeats())
 
     def _has_skipped_followers(self) -> bool:
         """Return whether PySyncObj skips a follower, which is paused, or waits for a snapshot or for old entries."""

@@ -93,6 +93,9 @@ class Guard:
         self.leader_commit_index = 0
         """The commit index in the last AppendEntries, which may lie beyond this log. Only for the status."""
 
+        self.live_round = self.overtaking_round = (0, 0)
+        """The term and the leader's latest ReadIndex round on each lane. Only for the status."""
+
         self.leader_confirmed_ns: int | None = None
         """The time when a majority last confirmed the leader, as the leader says.
 
@@ -340,10 +343,8 @@ class Guard:
             self._replica.drop("second_leader", member)
             return
         is_new_leader = frame.term != log.term or self.core.leader != member
-        if is_new_leader or body.commit_index > self.leader_commit_index:
-            self.leader_commit_index = (
-                body.commit_index
-            )  # An overtaking heartbeat may have brought a later one.
+        self.leader_commit_index = body.commit_index
+        self.live_round = max(self.live_round, (frame.term, body.round))
         first = body.prev_log_index + 1
         entries = [
             (entry.command, first + offset, entry.term) for offset, entry in enumerate(body.entries[:])
@@ -431,9 +432,11 @@ class Guard:
                 self._note_confirmation(frame.term, body.confirmed_ms_ago)
         is_repeated = is_confirmed and self.core.leader == member and (frame.term, body.round) <= self._echoed
         if body.is_overtaking:
-            self.leader_commit_index = max(self.leader_commit_index, body.commit_index)
+            self.overtaking_round = frame.term, body.round
             self.overtaking.answer(member, body.round)
-        elif not is_repeated:
+            return
+        self.live_round = max(self.live_round, (frame.term, body.round))
+        if not is_repeated:
             self._reply_alive(member, body.round)
 
     def _note_confirmation(self, term: int, confirmed_ms_ago: int) -> None:

@@ -32,7 +32,7 @@ class Overtaking:
     def is_due(self) -> bool:
         return self._replica.now_ns() >= self._due_ns
 
-    def send_heartbeats(self, commit_index: int) -> list[MemberId]:
+    def send_heartbeats(self) -> list[MemberId]:
         """Send the latest round to the followers whose echo on the live lane is overdue, and return them.
 
         Call it if it is due, just before that round leaves on the live lane. Its echo is overdue at the next call.
@@ -49,7 +49,6 @@ class Overtaking:
             frame = replica.frame(replica.log.term)
             frame.heartbeat.is_overtaking = True
             frame.heartbeat.round = reads.begun
-            frame.heartbeat.commit_index = commit_index
             if (confirmed_ms_ago := reads.confirmed_ms_ago()) is not None:
                 frame.heartbeat.confirmed_ms_ago = confirmed_ms_ago
             self._send_bulk(member, frame)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from appliance.model import MemberId
-from appliance.replication.membership.catch_up_progress import CatchUpProgress, add_sample
+from appliance.replication.membership.catch_up_progress import CatchUpProgress, add_sample, latest_sample
 from appliance.replication.membership.states import ANSWERS_WITHIN_NS
 from appliance.replication.parts import NodeParts
 from appliance.replication.scheduler import Event
@@ -70,6 +70,10 @@ class CatchUp:
         self.answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         self._commits: deque[tuple[int, int]] = deque()
         """Samples of time and the leader's commit index, of which one may be older than HISTORY_NS."""
+
+        self._overtaking_rounds: deque[tuple[int, tuple[int, int]]] = deque()
+        """Such samples of the round that has come on the bulk lane. The commit index waits in the live lane with the
+        entries, so a follower on a slow link has always applied all that it knows to be committed."""
 
         self._progress: dict[MemberId, CatchUpProgress] = {}
         self._reports: dict[MemberId, _Report] = {}
@@ -165,12 +169,13 @@ class CatchUp:
         """Return whether this node knows that a member lacks an entry of this age, which is at most HISTORY_NS."""
         if not self._knows_lag_of(member):
             return False
-        now_ns = self._node.clock.monotonic_ns()
+        engine = self._node.engine
+        due_ns = self._node.clock.monotonic_ns() - age_ns
         index = self._index_of(member)
-        if not index and now_ns - self._leadership_ns < age_ns:
+        if not index and self._leadership_ns > due_ns:
             return False  # It has not answered this leader yet.
-        due_indexes = (commit for at_ns, commit in reversed(self._commits) if now_ns - at_ns >= age_ns)
-        return index < next(due_indexes, 0)
+        is_lane_late = engine.live_round < latest_sample(self._overtaking_rounds, due_ns, (0, 0))
+        return index < latest_sample(self._commits, due_ns, 0) or (is_lane_late and not engine.is_leader)
 
     def status_of(self, member: MemberId) -> CatchUpStatus | None:
         """Return the progress of a member that answers and is behind, as far as this node knows it."""
@@ -253,7 +258,7 @@ class CatchUp:
         node, engine = self._node, self._node.engine
         me = node.me.member_id
         now_ns = node.clock.monotonic_ns()
-        self._sample_commit(now_ns)
+        self._sample_leader(now_ns)
         if not engine.is_leader:
             self._reports.clear()
         self._sample_own_log()
@@ -272,7 +277,7 @@ class CatchUp:
                 free_bytes=self._free_bytes() if node.receiver.is_receiving else None,
             )
 
-    def _sample_commit(self, now_ns: int) -> None:
+    def _sample_leader(self, now_ns: int) -> None:
         engine = self._node.engine
         if (engine.leader, engine.term) != self._leadership:
             self._leadership = engine.leader, engine.term
@@ -281,6 +286,7 @@ class CatchUp:
                 self._commits.clear()  # A follower that returns compares itself with the first index that it hears.
         leader_commit_index = 0 if engine.is_leader else engine.leader_commit_index
         add_sample(self._commits, now_ns, max(engine.commit_index, leader_commit_index))
+        add_sample(self._overtaking_rounds, now_ns, engine.overtaking_round)
 
     def _sample_own_log(self) -> None:
         engine = self._node.engine

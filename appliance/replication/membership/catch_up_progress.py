@@ -7,7 +7,7 @@ leader's record outlasts a restart of the member, and the member's a change of l
 from __future__ import annotations
 
 from collections import deque
-from typing import Final
+from typing import Final, TypeVar
 
 from appliance.replication.snapshots.sender import TransferProgress
 from appliance.replication.space.log_sizes import LogSizes
@@ -23,12 +23,18 @@ ATTEMPTS_MAX: Final = 3
 """A restart or an election makes a snapshot begin anew. After so many attempts that got no further than the first,
 only bytes beyond the furthest one are progress."""
 
+_Value = TypeVar("_Value")
 
-def add_sample(samples: deque[tuple[int, int]], now_ns: int, value: int) -> None:
+
+def add_sample(samples: deque[tuple[int, _Value]], now_ns: int, value: _Value) -> None:
     """Append a sample, and keep only one that is older than HISTORY_NS."""
     samples.append((now_ns, value))
     while len(samples) > 1 and now_ns - samples[1][0] >= HISTORY_NS:
         samples.popleft()
+
+
+def latest_sample(samples: deque[tuple[int, _Value]], until_ns: int, default: _Value) -> _Value:
+    return next((value for at_ns, value in reversed(samples) if at_ns <= until_ns), default)
 
 
 class _Gap:
