@@ -22,7 +22,7 @@ from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.simulation.failure import CheckFailed
 from tests.simulation.node import Machine
-from tests.simulation.schedule import SECOND_NS
+from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
 from tests.simulation.script import Stage, calm_world, finish, leader_of, process_of, stage, stop_clients
 from tests.simulation.weakened import Weakness, run_weakened
 from tests.simulation.world import Mode
@@ -115,6 +115,17 @@ def election_count(s: Stage) -> int:
 
 
 # links ---------------------------------------------------------------------------------------------------
+
+
+def test_a_transfer_asks_a_slow_disk_before_a_follower_that_lacks_the_log() -> None:
+    with led_stage() as s:
+        leader, slow, behind = s.nodes
+        slow.speed.journal_extra_ns = 700 * MILLISECOND_NS
+        s.links.uplinks.receiving_rates[behind.station] = 50_000
+        append_large(s, 200_000)
+        s.wait(15_000)
+        s.hand_over(leader, None)
+        s.until(lambda: s.world.leader() is slow, "elected", within_ms=3_000)
 
 
 @pytest.mark.parametrize(
@@ -231,6 +242,17 @@ def test_a_hung_store_that_holds_no_writes_deposes_nobody() -> None:
         s.checkpoint(s.nodes[0])
         s.wait(12_000)
         assert (election_count(s), waiting_problem(process_of(s.nodes[0]).core)) == (0, "")
+
+
+def test_a_store_that_hangs_for_a_minute_gives_way_to_nodes_that_once_had_slow_links() -> None:
+    with led_stage() as s:
+        leader, *followers = s.nodes
+        for follower in followers:
+            process_of(follower).core.engine._election.abstain()
+        stall_stores(s, [leader], 100)
+        s.wait(58_000)
+        assert election_count(s) == 0
+        s.until(lambda: election_count(s) == 1, "elected", within_ms=4_000)
 
 
 def test_equally_slow_stores_that_stall_in_turn_keep_their_leader() -> None:

@@ -29,7 +29,8 @@ UNFIT_POLL_NS: Final = 50 * MILLISECOND_NS
 """The period in which a slow or full leader checks whether a successor answers, and whether it has the whole log."""
 
 HUNG_NS: Final = 60 * SECOND_NS
-"""The delay from which a leader hands over however often it has done so, because it serves nobody."""
+"""The delay from which a leader serves nobody. It then hands over however often it has done so, and also to a node that
+has given way for its link: after a few such handovers, all followers have."""
 
 
 class Handover:
@@ -95,17 +96,23 @@ class Handover:
         return followers if 2 * len(followers) > voter_count else []
 
     def _quicker_followers(self, delay_ns: int) -> list[MemberId]:
-        """Return the followers that may replace this slow leader. One that does not state its delay counts as quick."""
+        """Return the followers that may replace this slow leader."""
         if delay_ns < HUNG_NS and self.has_handed_over_often():
             return []
         return [
             follower
             for follower in self._answering_followers()
-            if (stated_ns := self._node.engine.delay_of(follower) or 0) < UNFIT_MS * MILLISECOND_NS
-            and is_far_quicker(stated_ns, than_ns=delay_ns)
+            if self._is_quicker(follower, delay_ns)
             and self._has_caught_up(follower)
             and not self._lack_of_space(follower)
         ]
+
+    def _is_quicker(self, follower: MemberId, delay_ns: int) -> bool:
+        """Compare a follower with this leader's delay. One that does not state its own counts as quick."""
+        stated_ns = self._node.engine.delay_of(follower) or 0
+        if stated_ns == UNFIT_MS * MILLISECOND_NS:
+            return delay_ns >= HUNG_NS
+        return is_far_quicker(stated_ns, than_ns=delay_ns)
 
     def has_handed_over_often(self) -> bool:
         """Return whether this hour's handovers are used up. A load that follows the leader makes each look slow."""
@@ -229,13 +236,14 @@ class Handover:
         """Return the other voters that answer, the best successor first."""
         return sorted(filter(self._answers, self._node.engine.transfer_candidates()), key=self._rank)
 
-    def _rank(self, follower: MemberId) -> tuple[int, int, int]:
-        """Rank by a delay that users would feel, then by the completeness of the log, then by any delay."""
+    def _rank(self, follower: MemberId) -> tuple[bool, int, int, int]:
+        """Rank by having caught up, by a delay that users would feel, by the length of the log, then by any delay."""
         engine = self._node.engine
         delay_ns = engine.delay_of(follower)
         if delay_ns is None:
-            delay_ns = FELT_DELAY_NS if self._has_caught_up(follower) else HUNG_NS
-        return max(delay_ns, FELT_DELAY_NS), -engine.match_index(follower), delay_ns
+            delay_ns = FELT_DELAY_NS
+        is_behind = not self._has_caught_up(follower)
+        return is_behind, max(delay_ns, FELT_DELAY_NS), -engine.match_index(follower), delay_ns
 
     def _answers(self, member: MemberId) -> bool:
         """Return whether a frame of the member has arrived within an election timeout.
