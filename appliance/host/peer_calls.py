@@ -2,7 +2,7 @@
 
 A call is an mDNS query for the TXT records of `CLUSTER._raftberry-peer._tcp.local`, with the caller's own record as the
 known answer: `member=ID` and `port=PORT`. No other program answers or caches it. The caller's host is the source of the
-datagram.
+datagram. A forged call only makes a node dial the sender, which must then show the member's certificate.
 
 Invariant: all calls of a cluster have one length and one beginning, so other datagrams are compared and never parsed.
 Source: RFC 6762, section 7.1.
