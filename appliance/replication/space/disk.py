@@ -25,7 +25,10 @@ class DiskSpace(Struct, frozen=True, kw_only=True):
     """The free space whose loss would stop writes, or make `drop_oldest` drop."""
 
     is_below_floor: bool
-    """Whether the disk is too full even for `drop_oldest`. The store then grows by what the other nodes accept."""
+    """Whether the disk is too full even for `drop_oldest`. The store then grows by what the other nodes accept.
+
+    A new node needs about 60 MiB more than the floor.
+    """
 
     waits_for_reader: bool
     """Whether the disk is full only because a reader of the store holds free pages."""
