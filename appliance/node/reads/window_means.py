@@ -11,6 +11,7 @@ from appliance.node.reads.series_kinds import kind_of
 from appliance.node.workers import ThreadWorkers
 from appliance.state import StateMachine
 from appliance.storage.store import StoreReader
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names, key_of
 from appliance.tsdb.query.window_means import WindowMeans, Windows
 
@@ -39,13 +40,13 @@ def begin_window_means(
         found = [WindowMeans(windows.column(()), windows.column((), 0.0), None)] * len(series)
         with suppress(_Abandoned):
             for position, means in scan.window_means(kinds, windows):
-                found[position] = means._replace(time_means=None) if are_rolled[position] else means
+                found[position] = _with_rolled(means, first_kept[position], windows)
                 # As one long query, twenty fast series would wait behind every older one, such as a median of a day.
                 task.begin_next()
             yield from found
 
     kinds = [kind_of(state, names) for names in series]
-    are_rolled = [_may_need_roll_ups(state, names, windows.start) for names in series]
+    first_kept = [_kept_from(state, names, windows.start) for names in series]
     scan = state.begin_scan(list(starmap(key_of, series)), reader, check=check)
     # One more than there are results, so that the only batch also closes the reader.
     running = RunningScan(
@@ -60,10 +61,19 @@ def begin_window_means(
     return running
 
 
-def _may_need_roll_ups(state: StateMachine, names: Names, start: int) -> bool:
-    """Return whether roll-ups may stand in for readings of a series from `start` on."""
+def _kept_from(state: StateMachine, names: Names, start: int) -> int | None:
+    """Return a time before which roll-ups may stand in for a series' readings. None if none do from `start` on."""
     chain = {link.names for link in state.corrections.present.chain(names)}
     series = state.find_series(*names)
-    if len(chain) == 1 and series and max(series.first_time, series.dropped_before) <= start:
-        return False
-    return bool(state.corrections.roll_ups_of(chain))
+    # Each series of a chain has its own policy.
+    kept_from = max(series.first_time, series.dropped_before) if series and len(chain) == 1 else TIME_MAX
+    return kept_from if kept_from > start and state.corrections.roll_ups_of(chain) else None
+
+
+def _with_rolled(means: WindowMeans, kept_from: int | None, windows: Windows) -> WindowMeans:
+    """Mark the windows up to the first that has readings after `kept_from`, which is only a bound for them."""
+    if kept_from is None:
+        return means
+    numbers = range((kept_from - windows.start) // windows.width_ns, windows.window_count)
+    first = next((number for number in numbers if means.counts[number]), windows.window_count - 1)
+    return means._replace(rolled_count=first + 1)

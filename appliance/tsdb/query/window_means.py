@@ -73,6 +73,9 @@ class WindowMeans(NamedTuple):
     time_means: Floats | None
     """None if they need a query of their own, as for bursts."""
 
+    rolled_count: int = 0
+    """The leading windows in which roll-ups may stand in for readings. Their `time_means` need a query too."""
+
 
 def read_window_means(
     chosen: ChosenSeries,

@@ -320,14 +320,17 @@ class Curves:
         plain = found.means.tolist()
         switches = is_switch(plain, found.counts.tolist())
         columns: dict[Aggregation, list[float]] = {}
-        if asked.wants_silence_max or (found.time_means is None and (is_meter or not switches)):
+        missing_count = WINDOW_COUNT if found.time_means is None else found.rolled_count
+        if asked.wants_silence_max or (missing_count and (is_meter or not switches)):
             columns[Aggregation.TIME_MEAN] = [math.nan] * WINDOW_COUNT
         if is_meter:
             columns[Aggregation.INCREASE] = [0.0] * WINDOW_COUNT
             columns[Aggregation.LAST] = [math.nan] * WINDOW_COUNT
-        limits = await self._fill(columns, asked) if columns else None
+        queried_count = WINDOW_COUNT if is_meter or asked.wants_silence_max else missing_count
+        limits = await self._fill(columns, asked, queried_count) if columns else None
         if found.time_means is not None:
-            columns[Aggregation.TIME_MEAN] = found.time_means.tolist()
+            leading = columns.get(Aggregation.TIME_MEAN, plain)[:missing_count]
+            columns[Aggregation.TIME_MEAN] = leading + found.time_means[missing_count:].tolist()
         rises = None
         if is_meter:
             # A window without a mean lies in an outage, and stays a gap.
@@ -346,12 +349,14 @@ class Curves:
             corrections=corrections,
         )
 
-    async def _fill(self, columns: dict[Aggregation, list[float]], asked: _Asked) -> SilenceLimits | None:
-        """Put the results of a query into the windows of `columns`, and return the silence limits if asked for."""
+    async def _fill(
+        self, columns: dict[Aggregation, list[float]], asked: _Asked, window_count: int
+    ) -> SilenceLimits | None:
+        """Put the results of a query into the first windows of `columns`. Return the silence limits if asked for."""
         spec = QuerySpec(
             *asked.name,
             start=asked.begin_ms * MILLISECOND_NS,
-            end=(asked.begin_ms + DAY_MS) * MILLISECOND_NS,
+            end=(asked.begin_ms + window_count * WINDOW_MS) * MILLISECOND_NS,
             aggregations=tuple(columns),
             step_ns=WINDOW_MS * MILLISECOND_NS,
             as_chart=True,

@@ -157,16 +157,19 @@ async def test_slow_series_are_read_together_and_fast_ones_in_both_slots(monkeyp
         assert reads == ["be", "ad", "c"]
 
 
-async def test_roll_ups_stand_in_for_dropped_readings() -> None:
+@pytest.mark.parametrize("width_ns", [WIDTH_NS, HOUR_NS])
+@pytest.mark.parametrize("pause_h", [(0, 0), (6.5, 4.2)])
+async def test_roll_ups_stand_in_for_dropped_readings(width_ns: int, pause_h: tuple[float, float]) -> None:
     random = np.random.default_rng(1)
     async with memory_node(now_ns=NOW) as node:
-        await node.commit(set_policy(Policy("*", "*", 0, (RollUp(WIDTH_NS, 0),))))
-        await write(node, NAME, every(MINUTE_NS, random, NOW - 2 * DAY_NS), random)
+        await node.commit(set_policy(Policy("*", "*", 0, (RollUp(width_ns, 0),))))
+        await write(node, NAME, without(every(MINUTE_NS, random, NOW - 2 * DAY_NS), pause_h), random)
         await roll_up(node, NOW // MILLISECOND_NS)
         await node.commit(drop_readings([(*NAME, NOW - 6 * HOUR_NS)]))
         curve, _ = await curves_of(node, [NAME, ("other", "m")])
         assert min(await node.readings(*NAME)) >= NOW - 6 * HOUR_NS
-        assert np.isfinite(curve.means).all()
+        assert np.isfinite(curve.means[:30]).all()
+        np.testing.assert_allclose(curve.means, await charted(node, NAME))
 
 
 async def test_a_power_ends_where_its_device_says_that_it_is_unavailable() -> None:
