@@ -230,19 +230,18 @@ def rows(responses: Sequence[Answer]) -> list[Row]:
         found[0] = {**found[0], "lag": None}  # It would be compared with itself.
     names = {status.name for _, status in statuses}
     unheard = {name for _, status in statuses for name in status.silent_peers}
-    unreachable = _unreachable(responses)
+    states = states_of(responses)
     found += [
         _peer_row(
             peer,
             last_index if leader else None,
             is_silent=peer.name in unheard,
-            is_unreachable=peer.name in unreachable,
+            state=states[peer.name].state if peer.name in states else None,
         )
         for peer in peers
         if peer.name not in names
     ]
     failed = {peer.name: silent[endpoint] for endpoint, peer in behind.items()}
-    states = states_of(responses)
     for row in found:
         if member := states.get(str(row["name"])):
             row["state"] = str(member.state)
@@ -409,21 +408,20 @@ def _card_bytes_per_day(status: cluster_pb2.GetStatusResponse) -> int | None:
     return status.card_written_bytes * 86_400 // seconds if seconds >= 3_600 else None
 
 
-def _peer_row(
-    peer: cluster_pb2.Peer, last_index: int | None, *, is_silent: bool, is_unreachable: bool
-) -> Row:
+def _peer_row(peer: cluster_pb2.Peer, last_index: int | None, *, is_silent: bool, state: str | None) -> Row:
     """Build the status row of a member that is known only from another node's list of peers.
 
     `last_index` is the leader's, or None without a leader. `is_silent` says that another node asked it in vain. Older
     nodes do not ask.
     """
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
+    reason = "catching up" if state == State.CATCHING_UP else "no answer" if is_silent else "not asked"
     known = {
         "name": peer.name,
-        "role": "unreachable" if is_unreachable else "voter" if peer.voter else "learner",
+        "role": "unreachable" if state == State.UNREACHABLE else "voter" if peer.voter else "learner",
         "lag": None if last_index is None else max(0, last_index - peer.match_index),
         "durable_index": None if last_index is None else peer.match_index,
-        "endpoint": f"{'no answer' if is_silent else 'not asked'} (peer {peer.peer_address})",
+        "endpoint": f"{reason} (peer {peer.peer_address})",
         "member_id": peer.member_id,
         "alarms": [peer.refused] if peer.refused else [],
     }

@@ -112,6 +112,7 @@ def test_the_state_that_a_node_gives_is_only_displayed():
     answer.status.member_states.add(name="c", state="catching_up", catch_up={"percent": 47})
     row = rows([answer])[2]
     assert (row["role"], row["state"], row["catch_up_percent"]) == ("voter", "catching_up", 47)
+    assert row["endpoint"] == "catching up (peer c:7441)"
 
 
 def test_a_node_that_the_leader_reports_as_silent_has_one_line():
