@@ -104,7 +104,7 @@ def top(connection: Connection, interval: Duration, duration: Duration | None) -
 @pass_connection
 @output_option
 def transfer(connection: Connection, target: str, output: str) -> None:
-    """Hand leadership to TARGET (name, number or member id; default: the most up-to-date member).
+    """Hand leadership to TARGET (name, number or member id; default: a quick member that has caught up).
 
     The command returns when TARGET is the leader.
 
