@@ -108,6 +108,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "moved_cards": _public(OUTAGE, _WITH_MINORITY),
     "writes_waiting": _public(OUTAGE, Notify(NODE, "its writes no longer wait", TELL_AFTER_NS)),
     "slow_leader": _public(WARNING, Notify(NODE, "it is no longer a slow leader", CHORE_NS)),
+    "slow_disk": _public(WARNING, Notify(NODE, "it no longer reports a slow disk", CHORE_NS)),
     "frequent_elections": _public(WARNING),
     "not_connected": _public(WARNING, _IN_LOG),
     "not_answering": _public(WARNING, _IN_LOG),

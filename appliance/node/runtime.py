@@ -175,7 +175,7 @@ class Node:
         self.origin_problems = OriginProblems()
         self.series_problems = SeriesProblems()
         self.pace = Pace(
-            lambda: core.writes.new_reading_count, core.pipeline.latencies_ns, core.clock.monotonic_ns
+            lambda: core.writes.new_reading_count, core.pipeline.median_ns, core.clock.monotonic_ns
         )
         self._tasks: list[asyncio.Task[None]] = []
         self.loop_stalls = LoopStalls(core.clock.monotonic_ns)

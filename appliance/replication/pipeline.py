@@ -6,6 +6,7 @@ Invariant: at most one journal commit runs at a time. All entries that are queue
 
 from __future__ import annotations
 
+import statistics
 from collections import deque
 from collections.abc import Callable
 
@@ -19,7 +20,7 @@ from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 
 _LATENCIES_KEPT = 256
-"""The status shows the median and maximum of so many commits. More would hide a change of the disk for longer."""
+"""The status shows the maximum of so many commits."""
 
 _AVERAGED_COMMITS = 20
 _AVERAGED_NS_MAX = 2 * SECOND_NS
@@ -93,6 +94,11 @@ class CommitPipeline:
     def latest_or_average_ns(self) -> int:
         """Return the largest of `average_ns`, and the same time of the last commit and of the running one."""
         return max(self.average_ns, self._latest_ns, self.busy_ns() - self._allowed_ns)
+
+    def median_ns(self) -> int:
+        """Return the median time of the commits that make up the average, so that both show a slow disk together."""
+        latest_ns = list(self.latencies_ns)[-_AVERAGED_COMMITS:]
+        return int(statistics.median(latest_ns)) if latest_ns else 0
 
     def _flush(self) -> None:
         """Write all queued changes of the log as one transaction, on the committer thread, unless one is running."""

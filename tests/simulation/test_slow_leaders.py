@@ -4,7 +4,7 @@ import pytest
 
 from appliance.consensus.progress import Progress
 from appliance.consensus.slow_link import HANDOVERS_PER_HOUR_MAX
-from appliance.node.status.leader_problems import slow_leader_problem
+from appliance.node.status.leader_problems import slow_disk_problem, slow_leader_problem
 from appliance.replication.membership.handover import Handover
 from raftberry.internal.v1.peer_pb2 import AppendEntriesReply, HeartbeatReply
 from tests.simulation.node import Machine
@@ -74,6 +74,45 @@ def test_a_slow_journal_gives_way_to_a_far_quicker_one_or_is_a_problem(
         slow_journals(s.nodes, 0)
         write_for(s, 5, every_ms=100)
         assert (election_count(s), problem(s)) == (count, "")
+
+
+@pytest.mark.parametrize(
+    ("numbers", "milliseconds", "told"),
+    [([0], 1_500, [0]), ([1, 2], 1_500, [1, 2]), ([0, 1, 2], 1_500, [1, 2]), ([1, 2], 400, [])],
+    ids=["after a handover", "both followers", "the leader has its own problem", "healthy SD cards"],
+)
+def test_a_follower_reports_its_slow_journal(numbers: list[int], milliseconds: int, told: list[int]) -> None:
+    with led_stage() as s:
+
+        def reporters() -> list[int]:
+            return [number for number, node in enumerate(s.nodes) if slow_disk_problem(process_of(node).core)]
+
+        slow_journals([s.nodes[number] for number in numbers], milliseconds)
+        write_for(s, 35)
+        assert reporters() == told
+        slow_journals(s.nodes, 0)
+        write_for(s, 5, every_ms=100)
+        assert reporters() == []
+
+
+def test_a_follower_that_is_busy_with_its_log_does_not_blame_its_disk() -> None:
+    with led_stage() as s:
+        late = s.nodes[1]
+        slow_journals([late], 900)
+        write_for(s, 25)
+        assert slow_disk_problem(process_of(late).core)
+        build_backlog(s, [late])
+        s.wait(3_000)
+        assert not slow_disk_problem(process_of(late).core)
+
+
+def test_the_shown_latency_follows_a_journal_that_has_become_slow() -> None:
+    with led_stage() as s:
+        write_for(s, 10, every_ms=100)
+        slow_journals(s.nodes)
+        write_for(s, 30)
+        assert problem(s)
+        assert process_of(s.nodes[0]).core.pipeline.median_ns() >= 1_500 * MILLISECOND_NS
 
 
 def test_rare_writes_that_are_all_slow_cause_a_handover() -> None:

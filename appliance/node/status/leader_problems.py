@@ -1,4 +1,4 @@
-"""The problems of leadership: a slow leader that stays, and leaders that change too often."""
+"""The problems of leadership: a slow leader that stays, a follower too slow to lead, and frequent elections."""
 
 from __future__ import annotations
 
@@ -35,6 +35,21 @@ def slow_leader_problem(core: NodeCore) -> str:
     else:
         obstacle = "no quicker node can take over"
     return f"the leader {core.me.name} is slow, and {obstacle}: {fact}; {advice}"
+
+
+def slow_disk_problem(core: NodeCore) -> str:
+    """Return the text for a follower whose journal is slow, or an empty one.
+
+    A handover ends the slow writes, and with them the only sign of a worn SD card. A node that is busy with a long
+    log notices the end of each commit late, so only the largest cause counts.
+    """
+    delay_ns, cause = core.work_delay.worst()
+    if delay_ns < FELT_DELAY_NS or cause is not Cause.JOURNAL or core.engine.is_leader:
+        return ""
+    return (
+        f"a commit of this node's journal takes {delay_ns / SECOND_NS:.1f} s on average, which delays writes through "
+        "it, and all writes while the majority needs it; check its load and its disk, and replace a worn SD card"
+    )
 
 
 def elections_problem(core: NodeCore) -> str:

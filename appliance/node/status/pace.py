@@ -6,9 +6,8 @@ new page are full at once. Loop thread.
 
 from __future__ import annotations
 
-import statistics
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from appliance.times.nanoseconds import SECOND_NS
@@ -20,17 +19,17 @@ SAMPLES_KEPT: Final = 10
 
 
 class Pace:
-    """A node's recent speed. `count` gives the readings applied since the start, `latencies_ns` the latest commits'.
+    """A node's recent speed. `count` gives the readings applied since the start, `latency_ns` a commit's time.
 
     The replay of the node's own log does not count. Entries that it missed while it was down do, and show as a peak.
     Their times cannot tell them from new ones, because a Pi's clock may be wrong at its start.
     """
 
     def __init__(
-        self, count: Callable[[], int], latencies_ns: Collection[int], now_ns: Callable[[], int]
+        self, count: Callable[[], int], latency_ns: Callable[[], int], now_ns: Callable[[], int]
     ) -> None:
         self._count = count
-        self._latencies_ns = latencies_ns
+        self._latency_ns = latency_ns
         self._now_ns = now_ns
         self._samples: deque[tuple[int, int]] = deque(maxlen=SAMPLES_KEPT + 1)
         self._past: deque[tuple[int, float, int]] = deque(maxlen=PAST_POINTS)
@@ -40,8 +39,7 @@ class Pace:
         now_ns = self._now_ns()
         self._samples.append((now_ns, self._count()))
         if not self._past or now_ns - self._past[-1][0] >= STEP_NS:
-            latency_ns = int(statistics.median(self._latencies_ns)) if self._latencies_ns else 0
-            self._past.append((now_ns, round(self.per_second(), 1), latency_ns // 1_000))
+            self._past.append((now_ns, round(self.per_second(), 1), self._latency_ns() // 1_000))
 
     def per_second(self) -> float:
         """Return the readings applied per second, over the last samples."""

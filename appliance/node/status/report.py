@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
@@ -13,7 +12,7 @@ from appliance.node.reads.watches import Watches
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.catch_up_problems import catch_up_problems, catch_up_status
 from appliance.node.status.device_problems import device_problems
-from appliance.node.status.leader_problems import elections_problem, slow_leader_problem
+from appliance.node.status.leader_problems import elections_problem, slow_disk_problem, slow_leader_problem
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.snapshot_room import snapshot_failed_problem, snapshot_room_problem
@@ -60,7 +59,6 @@ class Running(Protocol):
 def report(core: NodeCore, running: Running, readings_per_second: float) -> NodeStatus:
     engine = core.engine
     house = core.housekeeping
-    latencies_us = [latency // 1_000 for latency in core.pipeline.latencies_ns]
     members = sorted(core.members.values(), key=lambda member: member.name)
     peers = tuple(_peer(core, member.member_id) for member in members)
     return NodeStatus(
@@ -88,8 +86,8 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         readings_per_second=readings_per_second,
         journal_size_bytes=house.sizes.total_bytes,
         store_size_bytes=house.checkpoints.store_bytes,
-        commit_latency_us_median=int(statistics.median(latencies_us)) if latencies_us else 0,
-        commit_latency_us_max=max(latencies_us, default=0),
+        commit_latency_us_median=core.pipeline.median_ns() // 1_000,
+        commit_latency_us_max=max(core.pipeline.latencies_ns, default=0) // 1_000,
         boot_count=core.boot_count,
         uptime_seconds=(core.clock.monotonic_ns() - running.started_ns) // SECOND_NS,
         has_quorum=running.has_quorum(),
@@ -150,6 +148,7 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     else:
         yield Problem("writes_waiting", waiting_problem(core))
         yield Problem("slow_leader", slow_leader_problem(core))
+    yield Problem("slow_disk", slow_disk_problem(core))
     yield Problem("frequent_elections", elections_problem(core))
     yield Problem("two_clusters", core.superseding.problem())
     for name, text in core.superseding.left_behind().items():

@@ -15,8 +15,8 @@ class Work:
 
     def __init__(self) -> None:
         self.now_ns = 7 * SECOND_NS
-        self.latencies_ns: list[int] = []
-        self.pace = Pace(lambda: self.now_ns * 20 // SECOND_NS, self.latencies_ns, lambda: self.now_ns)
+        self.latency_ns = 0
+        self.pace = Pace(lambda: self.now_ns * 20 // SECOND_NS, lambda: self.latency_ns, lambda: self.now_ns)
 
     def go_on(self, seconds: int) -> None:
         for _ in range(seconds):
@@ -31,7 +31,7 @@ def test_a_node_that_has_just_started_has_no_pace() -> None:
 
 def test_a_point_is_kept_each_five_seconds() -> None:
     work = Work()
-    work.latencies_ns += [1_000_000, 3_000_000, 90_000_000]
+    work.latency_ns = 3_000_000
     work.go_on(11)
     assert work.pace.per_second() == 20
     assert work.pace.past() == [(11_000, 0.0, 3_000), (6_000, 20.0, 3_000), (1_000, 20.0, 3_000)]

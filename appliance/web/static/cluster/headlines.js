@@ -12,6 +12,7 @@ const HEADLINES = {
   moved_cards: "SD cards in new boards wait for your confirmation.",
   writes_waiting: "Writes through NODES wait.",
   slow_leader: "The leader NODES is slow.",
+  slow_disk: "The disk is slow on NODES.",
   frequent_elections: "The leader changes often.",
   // These three stand alone only while the member is not unreachable.
   not_connected: "NODES is reachable, but not from every node.",
