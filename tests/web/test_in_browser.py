@@ -84,6 +84,19 @@ def test_only_a_member_that_its_node_calls_unreachable_can_be_removed(tour):
 
 
 @pytest.mark.long
+def test_entries_that_a_node_has_not_applied_count_as_its_lag(tour):
+    pretend = """() => {
+        const parse = JSON.parse;
+        const late = { role: "follower", last_index: 500, applied_index: 200 };
+        const revive = (_, value) => (value?.applied_index ? { ...value, ...late } : value);
+        JSON.parse = (text) => parse(text, revive);
+    }"""
+    with tour.owner_page("#/cluster") as page:
+        page.evaluate(pretend)
+        expect(page.locator("li.node")).to_contain_text(re.compile(r"Lag\s*300 entries"))
+
+
+@pytest.mark.long
 def test_a_single_pi_has_no_red_problem_and_no_election_to_watch(tour):
     with tour.owner_page("#/cluster") as page:
         expect(page.locator(".alarms:not(.ring)")).to_contain_text(re.compile("No problems.*cluster of one"))

@@ -174,7 +174,7 @@ function progressOf(name, catchUp) {
 /** @param {ObservedStatus} status @param {ObservedStatus} best */
 function factsOf(status, best) {
   const { name, resources, uptime_seconds } = status;
-  const lag = Math.max(best.last_index - status.last_index, 0);
+  const lag = Math.max(best.last_index - status.applied_index, 0);
   const behind = status.role === "leader" ? "leads" : format.counted(lag, "entry", "entries");
   const [median, longest] = [status.commit_latency_us_median, status.commit_latency_us_max].map(format.latency);
   const { disk_free_bytes: free, disk_size_bytes: size } = resources;
