@@ -147,7 +147,7 @@ def test_log_lines_have_fields(house: House) -> None:
 
 def test_auto_forward_works_within_the_sandbox_with_tls_and_a_typed_token(house: House) -> None:
     site, centre = house.machines["pi-1"], house.machines["pi-2"]
-    centre.sh("raftberry", "login")
+    centre.sh("raftberry", "login", "--yes")
     wait_until("the centre is open", lambda: centre.status_of("raftberry token ca") == 0)
     token = centre.token("site", "--write", "*")
     site.write("/root/ca.pem", centre.authority_pem())
