@@ -12,9 +12,9 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
 from appliance.tsdb.series import table
 from appliance.tsdb.series.table import SeriesTable
-from tests.state.alarms.batches import Reading, batch_of
+from tests.state.alarms.batches import Reading, batch_of, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
-from tests.state.fakes import NOW
+from tests.state.fakes import NOW, write
 
 SENSORS = [f"s{number}" for number in range(8)]
 HIGH = Rule("high", "*", "m0", Condition.ABOVE, 5.0, 3.0)
@@ -90,3 +90,37 @@ def test_the_rows_of_many_sensors_stay_within_their_limit(monkeypatch):
     home.commit(*(message(home, sensor, 2) for sensor in SENSORS))
     assert len(home.state._writes._small._known) == 2
     assert all(len(home.readings(sensor, "m0")) == 2 for sensor in SENSORS)
+
+
+def test_a_reused_sequence_is_judged_by_the_readings_before_it_in_the_entry():
+    home = fleet()
+    restarted = message(home, "s0", 2, 9.0)
+    restarted.sequence, restarted.has_own_times = 1, True
+    applied = home.apply(message(home, "s0", 3), restarted)
+    assert [one.verdict for one in applied.results] == [Verdict.APPLIED, Verdict.REFUSED]
+
+
+def test_the_next_sequence_is_a_duplicate_if_another_token_has_written_it():
+    home = fleet()
+    first = message(home, "s0", 2)
+    first.token = "other"
+    applied = home.apply(first, message(home, "s0", 2))
+    assert [one.verdict for one in applied.results] == [Verdict.APPLIED, Verdict.DUPLICATE]
+
+
+@pytest.mark.parametrize(("value", "event_count"), [(1.0, 0), (0.0, 1)])
+def test_a_merged_reading_is_a_sign_of_life_unless_it_says_offline(value, event_count):
+    home = fleet(Rule("silent", "plug", "*", Condition.SILENT, for_ns=MINUTE))
+    home.commit(write([NOW], [1.0], "plug", "LWT"))
+    others = [message(home, sensor, 2) for sensor in SENSORS]
+    home.commit(write([NOW + 1], [value], "plug", "LWT"), *others, elapsed_ns=MINUTE - SECOND)
+    assert len(home.wait(SECOND)) == event_count
+
+
+@pytest.mark.parametrize("value", [0.0, 1.0])
+def test_a_merged_number_is_evaluated_by_a_rule_on_text(value):
+    home = fleet(Rule("open", "door", "m", Condition.IS_NOT, text="shut"))
+    for time, earlier in enumerate([1.0, "shut"]):
+        home.commit(write_batch(home.state, [Reading("door", "m", NOW + time, earlier)]))
+    home.commit(write([NOW + 2], [value], "door"), *(message(home, sensor, 2) for sensor in SENSORS))
+    assert [event.sensor for event in home.state.alarms.events.by_id.values()] == ["door"]

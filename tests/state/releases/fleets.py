@@ -23,12 +23,12 @@ from tests.state.releases.replay import fleet_limits, fleet_options
 from tests.state.releases.subjects import DAY, HIGH, LOW, TEN
 
 SENSORS = [f"s{number}" for number in range(10)]
-METRICS = ("m", "count", "online", "x", "y")
+METRICS = ("m", "count", "LWT", "x", "y")
 RULES = {
     "high": HIGH | {"metric": "m"},
     "low": LOW | {"metric": "[mc]*"},
     "silent": {"condition": "SILENT", "metric": "*", "for_nano": MINUTE},
-    "gone": {"condition": "SILENT", "metric": "online", "for_nano": TEN},
+    "gone": {"condition": "SILENT", "metric": "LWT", "for_nano": TEN},
     "open": {"condition": "IS_NOT", "metric": "x", "text": "shut"},
     "tap": {"condition": "COUNTS_ABOVE", "metric": "count", "limit": 4, "until": 1, "within_nano": MINUTE},
 }
