@@ -1,4 +1,5 @@
 // etcd 3.4: a key for each reading (series, time), its value in 8 bytes; Put for one reading, Txn for several.
+// A sensor's message is one Put, with all its values under the key of its first series.
 #include <endian.h>
 
 #include <algorithm>
@@ -28,11 +29,11 @@ class Etcd : public System {
  public:
   Etcd(Loop& loop, const Setting& setting, const Values& values) : loop_(loop), setting_(setting), values_(values), reader_(loop, setting.endpoints.back()) {
     for (int i = 0; i < setting.connections; ++i)
-      channels_.push_back(std::make_unique<Channel>(loop, setting.endpoints[i % setting.endpoints.size()]));
+      channels_.push_back(std::make_unique<Channel>(loop, setting.endpoints[i % setting.endpoints.size()], setting.metrics > 0));
   }
 
   Task<> write(int client, std::span<const Run> runs, std::int64_t deadline_ns) override {
-    if (runs.size() == 1 && runs[0].count == 1) {
+    if (setting_.metrics || (runs.size() == 1 && runs[0].count == 1)) {
       co_await channel(client).unary(PUT, put(runs[0].series, runs[0].first), deadline_ns);
       co_return;
     }
@@ -55,12 +56,13 @@ class Etcd : public System {
 
   Task<> verify(std::uint64_t series, std::uint64_t count) override {
     Expectation expectation(values_, series, 0);
-    auto key = key_of(series, 0);
-    const auto end = series_name(series) + "0";
+    const auto place = series % values_per_key();
+    auto key = key_of(series - place, 0);
+    const auto end = series_name(series - place) + "0";
     while (true) {
       wire::Writer request;
       request.bytes(1, key).bytes(2, end).varint(3, PAGE);
-      const auto last = co_await page(reader_, request.view(), expectation);
+      const auto last = co_await page(reader_, request.view(), expectation, place);
       if (last.empty()) break;
       key = last + '\0';
     }
@@ -108,7 +110,7 @@ class Etcd : public System {
             if (pair.field != 1 || pair.bytes.size() < 8) continue;
             std::uint64_t time = 0;
             std::memcpy(&time, pair.bytes.data() + pair.bytes.size() - 8, 8);
-            seen((be64toh(time) - FIRST_TIME_NS) / STEP_NS);
+            seen((be64toh(time) - first_time_ns) / step_ns);
           }
         }
       }
@@ -136,15 +138,19 @@ class Etcd : public System {
     if (!succeeded) throw std::runtime_error("a transaction did not succeed");
   }
 
+  std::uint64_t values_per_key() const { return std::max<std::uint64_t>(setting_.metrics, 1); }
+
   std::string put(std::uint64_t series, std::uint64_t number) {
     wire::Writer request;
-    const double value = values_.of(series, number);
-    request.bytes(1, key_of(series, number)).bytes(2, {reinterpret_cast<const char*>(&value), 8});
+    std::string values;
+    for (std::uint64_t place = 0; place < values_per_key(); ++place)
+      values.append(reinterpret_cast<const char*>(values_.from(series + place, number, 1)), 8);
+    request.bytes(1, key_of(series, number)).bytes(2, values);
     return request.take();
   }
 
   // Compares a page of readings; the last key when more follow.
-  Task<std::string> page(Channel& channel, std::string_view request, Expectation& expectation) {
+  Task<std::string> page(Channel& channel, std::string_view request, Expectation& expectation, std::uint64_t place = 0) {
     const auto answer = co_await channel.unary(RANGE, request);
     std::string_view key;
     bool has_more = false;
@@ -156,11 +162,11 @@ class Etcd : public System {
         if (pair.field == 1) key = pair.bytes;
         if (pair.field == 5) value = pair.bytes;
       }
-      if (key.size() < 8 || value.size() != 8) throw std::runtime_error("a key that nobody wrote");
+      if (key.size() < 8 || value.size() != 8 * values_per_key()) throw std::runtime_error("a key that nobody wrote");
       std::uint64_t time = 0;
       double number = 0;
       std::memcpy(&time, key.data() + key.size() - 8, 8);
-      std::memcpy(&number, value.data(), 8);
+      std::memcpy(&number, value.data() + 8 * place, 8);
       expectation.see(static_cast<std::int64_t>(be64toh(time)), number);
     }
     co_return has_more ? std::string(key) : std::string();

@@ -59,7 +59,8 @@ void Call::close(int status, std::string text) {
   if (waiter_) channel_->loop_.ready(std::exchange(waiter_, nullptr));
 }
 
-Channel::Channel(Loop& loop, const Address& address) : Stream(loop, address), authority_(address.text) {}
+Channel::Channel(Loop& loop, const Address& address, bool has_sdk_headers)
+    : Stream(loop, address), authority_(address.text), has_sdk_headers_(has_sdk_headers) {}
 
 Channel::~Channel() {
   if (session_) nghttp2_session_del(session_);
@@ -88,10 +89,15 @@ Task<std::string> Channel::unary(const std::string& path, std::string_view reque
 std::shared_ptr<Call> Channel::start(const std::string& path) {
   touch();
   std::shared_ptr<Call> call(new Call(*this));
-  const std::array headers{header(":method", "POST"), header(":scheme", address().has_tls ? "https" : "http"),
-                           header(":path", path), header(":authority", authority_), header("te", "trailers"),
-                           header("content-type", "application/grpc"), header("authorization", address().authorization)};
-  const auto count = headers.size() - (address().authorization.empty() ? 1 : 0);
+  std::array<nghttp2_nv, 9> headers{header(":method", "POST"), header(":scheme", address().has_tls ? "https" : "http"),
+                                    header(":path", path), header(":authority", authority_), header("te", "trailers"),
+                                    header("content-type", "application/grpc")};
+  std::size_t count = 6;
+  if (!address().authorization.empty()) headers[count++] = header("authorization", address().authorization);
+  if (has_sdk_headers_) {
+    headers[count++] = header("grpc-timeout", "30S");
+    headers[count++] = header("user-agent", "raftberry-python/0 grpc-python/0");
+  }
   nghttp2_data_provider provider{};
   provider.read_callback = provide;
   call->id_ = nghttp2_submit_request(session_, nullptr, headers.data(), count, &provider, call.get());

@@ -88,7 +88,8 @@ class Call {
 
 class Channel : public Stream {
  public:
-  Channel(Loop& loop, const Address& address);
+  // has_sdk_headers: each call names a deadline and the SDK, whose parsing costs the server time.
+  Channel(Loop& loop, const Address& address, bool has_sdk_headers = false);
   ~Channel() override;
 
   // The answer; throws CallError. deadline_ns of now_ns's clock, 0: none.
@@ -112,6 +113,7 @@ class Channel : public Stream {
 
   nghttp2_session* session_ = nullptr;
   std::string authority_;
+  bool has_sdk_headers_;
   std::unordered_map<std::int32_t, std::shared_ptr<Call>> calls_;
 };
 

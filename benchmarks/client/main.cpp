@@ -16,6 +16,7 @@ int main(int count, char** texts) {
       bench::serve_echo(loop, options.setting.endpoints.at(0));
       return 0;
     }
+    if (options.setting.metrics) bench::begin_now();
     bench::run(loop, options);
     return 0;
   } catch (const std::exception& error) {

@@ -209,7 +209,7 @@ class Nats : public System {
   Task<> watch(int watcher, std::uint64_t series, Seen seen) override {
     watchers_.push_back(connect(watcher));
     const Connection::OnMessage on_message = [seen](std::string_view payload) {
-      seen(static_cast<std::uint64_t>((reading_of(payload).time_ns - FIRST_TIME_NS) / STEP_NS));
+      seen(static_cast<std::uint64_t>((reading_of(payload).time_ns - first_time_ns) / step_ns));
     };
     co_await consume(*watchers_.back(), series, "new", on_message);
     Semaphore never(loop_, 0);

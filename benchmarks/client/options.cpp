@@ -17,6 +17,7 @@ Options parse(int count, char** texts) {
       {"--clients", [&](auto& text) { setting.clients = std::stoi(text); }},
       {"--connections", [&](auto& text) { setting.connections = std::stoi(text); }},
       {"--in-flight", [&](auto& text) { setting.in_flight = std::stoi(text); }},
+      {"--metrics", [&](auto& text) { setting.metrics = std::stoull(text); }},
       {"--seconds", [&](auto& text) { options.seconds = std::stod(text); }},
       {"--readings", [&](auto& text) { options.readings = std::stoull(text); }},
       {"--rest-ms", [&](auto& text) { options.rest_ms = std::stoll(text); }},
@@ -43,6 +44,8 @@ Options parse(int count, char** texts) {
     }
   }
   if (setting.endpoints.empty()) throw std::invalid_argument("--endpoint is missing");
+  if (setting.metrics && (options.workload != "write" || (options.system != "raftberry" && options.system != "etcd")))
+    throw std::invalid_argument("--metrics is for writes to raftberry and etcd");
   if (setting.connections == 0) setting.connections = std::max<int>(setting.clients, static_cast<int>(setting.endpoints.size()));
   return options;
 }

@@ -38,13 +38,14 @@ struct Writing {
 class Raftberry : public System {
  public:
   Raftberry(Loop& loop, const Setting& setting, const Values& values)
-      : loop_(loop), setting_(setting), values_(values), reader_(loop, setting.endpoints.back()), writings_(setting.clients) {
+      : loop_(loop), setting_(setting), values_(values), reader_(loop, setting.endpoints.back()), writings_(setting.clients),
+        sequences_(setting.clients) {
     for (int i = 0; i < setting.connections; ++i)
-      channels_.push_back(std::make_unique<Channel>(loop, setting.endpoints[i % setting.endpoints.size()]));
+      channels_.push_back(std::make_unique<Channel>(loop, setting.endpoints[i % setting.endpoints.size()], setting.metrics > 0));
   }
 
   Task<> write(int client, std::span<const Run> runs, std::int64_t deadline_ns) override {
-    const auto request = encode(runs);
+    const auto request = encode(client, runs);
     if (setting_.streams)
       co_await stream(client, request);
     else
@@ -80,7 +81,7 @@ class Raftberry : public System {
   Task<std::uint64_t> aggregate(int client, Run run, std::uint64_t window) override {
     auto request = request_of(run.series, time_of(run.first), time_of(run.first + run.count));
     const std::uint64_t mean = AGGREGATION_MEAN;
-    request.varint(7, mean).varint(9, window * STEP_NS);
+    request.varint(7, mean).varint(9, window * step_ns);
     co_return (co_await query(channel(client), request.take())).times.size();
   }
 
@@ -99,7 +100,7 @@ class Raftberry : public System {
               for (std::size_t at = 0; at + 8 <= readings.bytes.size(); at += 8) {
                 std::int64_t time = 0;
                 std::memcpy(&time, readings.bytes.data() + at, 8);
-                seen(static_cast<std::uint64_t>((time - FIRST_TIME_NS) / STEP_NS));
+                seen(static_cast<std::uint64_t>((time - first_time_ns) / step_ns));
               }
     call->check();
     throw std::runtime_error("a watch ended");
@@ -110,19 +111,29 @@ class Raftberry : public System {
  private:
   Channel& channel(int client) { return *channels_[(client + turned_) % channels_.size()]; }
 
-  std::string encode(std::span<const Run> runs) {
+  std::string encode(int client, std::span<const Run> runs) {
     wire::Writer request;
     for (const auto& run : runs) {
       times_.resize(run.count);
       for (std::uint64_t i = 0; i < run.count; ++i) times_[i] = time_of(run.first + i);
       wire::Writer readings;
       readings.reserve(run.count * 16 + 64);
-      readings.bytes(1, series_name(run.series)).bytes(2, "value");
+      name(readings, run.series);
       readings.packed(4, std::span<const std::int64_t>(times_));
       readings.packed(5, std::span(values_.from(run.series, run.first, run.count), run.count));
       request.bytes(1, readings.view());
     }
+    if (setting_.metrics) {
+      // As long as the SDK's id, and new at each start.
+      const auto producer = "python-" + std::to_string(first_time_ns / 1'000'000 * 1'000 + client);
+      request.bytes(2, producer).varint(3, ++sequences_[client]);
+    }
     return request.take();
+  }
+
+  wire::Writer& name(wire::Writer& message, std::uint64_t series) const {
+    if (!setting_.metrics) return message.bytes(1, series_name(series)).bytes(2, "value");
+    return message.bytes(1, "hall/" + series_name(series / setting_.metrics)).bytes(2, metric_name(series % setting_.metrics));
   }
 
   Task<> stream(int client, const std::string& request) {
@@ -183,7 +194,7 @@ class Raftberry : public System {
 
   wire::Writer request_of(std::uint64_t series, std::int64_t start_ns, std::optional<std::int64_t> end_ns) {
     wire::Writer request;
-    request.bytes(1, series_name(series)).bytes(2, "value").varint(3, start_ns);
+    name(request, series).varint(3, start_ns);
     if (end_ns) request.varint(4, *end_ns);
     return request;
   }
@@ -231,6 +242,7 @@ class Raftberry : public System {
   std::vector<std::unique_ptr<Channel>> channels_;
   Channel reader_;
   std::vector<Writing> writings_;
+  std::vector<std::uint64_t> sequences_;
   std::deque<Task<>> readers_;
   std::vector<Started> starting_;
   std::vector<std::int64_t> times_;

@@ -1,6 +1,7 @@
 #include "readings.hpp"
 
 #include <algorithm>
+#include <chrono>
 #include <filesystem>
 #include <fstream>
 #include <stdexcept>
@@ -36,6 +37,16 @@ const double* Values::from(std::uint64_t series, std::uint64_t number, std::size
 }
 
 std::string series_name(std::uint64_t series) { return "sensor-" + std::to_string(series); }
+
+const std::string& metric_name(std::uint64_t place) {
+  static const std::vector<std::string> names{"temperature", "humidity", "pressure", "battery", "rssi", "co2", "lux", "voc"};
+  return names.at(place);
+}
+
+void begin_now() {
+  first_time_ns = std::chrono::nanoseconds(std::chrono::system_clock::now().time_since_epoch()).count();
+  step_ns = 1'000'000;
+}
 
 void Expectation::see(std::int64_t time_ns, double value) {
   if (time_ns != time_of(next_) || value != values_.of(series_, next_))

@@ -8,10 +8,14 @@
 
 namespace bench {
 
-constexpr std::int64_t FIRST_TIME_NS = 1'750'000'000'000'000'000;
-constexpr std::int64_t STEP_NS = 1'000'000'000;
+// Only begin_now changes these.
+inline std::int64_t first_time_ns = 1'750'000'000'000'000'000;
+inline std::int64_t step_ns = 1'000'000'000;
 
-inline std::int64_t time_of(std::uint64_t number) { return FIRST_TIME_NS + static_cast<std::int64_t>(number) * STEP_NS; }
+// Dates the readings as a live sensor does: from now on, a millisecond apart, which no writer that waits overtakes.
+void begin_now();
+
+inline std::int64_t time_of(std::uint64_t number) { return first_time_ns + static_cast<std::int64_t>(number) * step_ns; }
 
 // All values of the files in a directory, one file behind the other.
 class Values {
@@ -34,6 +38,8 @@ struct Run {
 };
 
 std::string series_name(std::uint64_t series);
+// The metric in this place of a sensor's message.
+const std::string& metric_name(std::uint64_t place);
 
 // A reading that was read back is that which was written.
 class Expectation {

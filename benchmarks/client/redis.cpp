@@ -194,7 +194,7 @@ class Redis : public System {
   static std::uint64_t number_of(std::string_view id) {
     std::int64_t time_ms = 0;
     std::from_chars(id.data(), id.data() + id.size(), time_ms);
-    return static_cast<std::uint64_t>((time_ms * MS - FIRST_TIME_NS) / STEP_NS);
+    return static_cast<std::uint64_t>((time_ms * MS - first_time_ns) / step_ns);
   }
 
   void open_connections() {

@@ -23,6 +23,9 @@ struct Setting {
   // Messages that a client has on their way.
   int in_flight = 1;
   bool streams = false;
+  // Each client is a sensor that sends the SDK's message: one reading of each of so many adjacent series, with a
+  // producer, a sequence and a deadline. 0: bare readings.
+  std::uint64_t metrics = 0;
 };
 
 using Seen = std::function<void(std::uint64_t number)>;

@@ -101,6 +101,8 @@ Task<> measure(Loop& loop, const Options& options, std::optional<Watch>& watch, 
   watch->stop();
 }
 
+constexpr std::uint64_t READ_BACK_EVERY = 23;
+
 class Writing {
  public:
   Writing(Loop& loop, const Options& options)
@@ -118,7 +120,7 @@ class Writing {
     co_await system_->finish();
     if (options_.system != "echo" && !options_.skip_read_back)
       for (std::uint64_t i = 0; i < options_.series; ++i)
-        if (sent_[i] > 0) co_await system_->verify(options_.first_series + i, sent_[i]);
+        if (sent_[i] > 0 && is_read_back(i)) co_await system_->verify(options_.first_series + i, sent_[i]);
     Figures figures;
     figures.add("readings", static_cast<double>(written)).add("per_second", static_cast<double>(written) / watch->seconds());
     report_latencies(figures, latencies_);
@@ -127,6 +129,9 @@ class Writing {
   }
 
  private:
+  // A query for each of thousands of series would take longer than the load. The sample has every metric.
+  bool is_read_back(std::uint64_t series) const { return !options_.setting.metrics || series % READ_BACK_EVERY == 0; }
+
   // Independent sensors have random phases. The seed gives each system the same ones.
   std::int64_t next_turn_ns(int client) const {
     const auto period_ns = options_.every_ms * 1'000'000;
@@ -141,7 +146,8 @@ class Writing {
     for (auto& run : runs) {
       // A client that sends one series a message keeps to its own ones.
       const auto own = static_cast<std::uint64_t>(client) + static_cast<std::uint64_t>(options_.setting.clients) * turns_[client]++;
-      const auto series = own % options_.series;
+      const auto metrics = options_.setting.metrics;
+      const auto series = metrics ? static_cast<std::uint64_t>(client) * metrics + static_cast<std::uint64_t>(&run - runs.data()) : own % options_.series;
       run = {options_.first_series + series, sent_[series], each};
       sent_[series] += each;
       sum_sent_ += each;

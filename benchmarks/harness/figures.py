@@ -23,6 +23,10 @@ Key = tuple[str, str]
 PART_PREFIX: Final = "part-"
 """Stands before the name of a part, in place of a load, when a round of that part has failed."""
 
+FAST_DISK: Final = "fast flushes"
+SLOW_DISK: Final = "flushes of 3 to 10 ms"
+"""Stand after a comma in the name of a load that is measured on both kinds of disk."""
+
 
 class Quantity(Struct, frozen=True):
     """One measured property of a load."""
@@ -35,6 +39,8 @@ class Quantity(Struct, frozen=True):
 QUANTITIES: Final = {
     "rate": Quantity("readings", "1/s", is_better_high=True),
     "calls": Quantity("calls", "1/s", is_better_high=True),
+    "writes": Quantity("writes", "1/s", is_better_high=True),
+    "cpu-write": Quantity("CPU of all nodes per write", "µs"),
     "p50": Quantity("p50", "ms"),
     "p99": Quantity("p99", "ms"),
     "cpu": Quantity("CPU of all nodes per 100,000 readings", "s"),

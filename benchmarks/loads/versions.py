@@ -35,7 +35,7 @@ from benchmarks.harness import machine, packages
 from benchmarks.harness.addresses import with_tls
 from benchmarks.harness.checkouts import add_source_option, programs_of
 from benchmarks.harness.client import PROGRAM
-from benchmarks.harness.figures import Figures
+from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures
 from benchmarks.harness.installed import enter_own_network
 from benchmarks.loads import broker, failing, keeping, reading, writing
 from benchmarks.loads.house import Step, take_steps, usual_house
@@ -46,8 +46,8 @@ from benchmarks.systems.raftberry import Raftberry
 from tests.process.support.nodes import ROOT, Program
 
 DISKS: Final = {
-    "fast flushes": (),
-    "flushes of 3 to 10 ms": (str(PROGRAM.with_name("slow_flush")), "3", "10"),
+    FAST_DISK: (),
+    SLOW_DISK: (str(PROGRAM.with_name("slow_flush")), "3", "10"),
 }
 """The prefix of a node's command for each kind of disk."""
 
@@ -109,44 +109,56 @@ class Run(Struct, frozen=True):
     figures: Figures = field(default_factory=Figures)
 
     def idle(self) -> None:
-        with self._versions() as versions, self._etcd() as etcd:
+        with self.versions() as versions, self.etcd() as etcd:
             systems: list[System] = [*versions, etcd]
             time.sleep(keeping.SETTLE_S)
             for _ in range(self.scale.rounds):
                 with keeping.steady_costs(self.figures, "idle", "idle cluster", systems):
                     time.sleep(IDLE_S)
 
-    def house(self) -> None:
-        with self._versions() as versions, ExitStack() as stack:
+    def house(self, rounds: int = 1) -> None:
+        """Run the house on each version. Its time is cut into `rounds`, each with figures of its own."""
+        with self.versions() as versions, ExitStack() as stack:
             steps = []
             for place, version in enumerate(versions):
                 serving = broker.serving_broker(version.cluster)
                 own = stack.enter_context(usual_house(version.cluster, serving, self.scale.house_s))
                 # Two clusters that work at the same moment would wait for each other.
                 steps += [Step(step.time_s + place / 10, step.take) for step in own]
-            with keeping.steady_costs(self.figures, "house", "the usual house", versions):
-                take_steps(steps)
+            round_s = self.scale.house_s / rounds
+            for number in range(rounds):
+                own = [step for step in steps if min(step.time_s // round_s, rounds - 1) == number]
+                # A round lasts its time also if the house is quiet at its end.
+                own.append(Step((number + 1) * round_s, lambda: None))
+                with keeping.steady_costs(self.figures, "house", "the usual house", versions):
+                    take_steps(Step(step.time_s - number * round_s, step.take) for step in own)
 
     def writes(self) -> None:
-        with self._versions() as versions:
+        with self.versions() as versions:
             for version in versions:
                 broker.serving_broker(version.cluster)
-            self._write(versions, (*SINGLE_LOADS, *writing.BULK), WRITE_S, self.scale.rounds)
+            self.write(versions, (*SINGLE_LOADS, *writing.BULK), WRITE_S, self.scale.rounds)
 
     def flushes(self) -> None:
         for disk, prefix in DISKS.items():
-            with self._versions(prefix=prefix) as versions, self._etcd(prefix=prefix) as etcd:
-                self._write([*versions, etcd], _on_disk(disk, FLUSH_LOADS), WRITE_S, 2 * self.scale.rounds)
+            with self.versions(prefix=prefix) as versions, self.etcd(prefix=prefix) as etcd:
+                self.write([*versions, etcd], on_disk(disk, FLUSH_LOADS), WRITE_S, 2 * self.scale.rounds)
 
     def sensors(self) -> None:
         for disk, prefix in DISKS.items():
-            with self._versions(prefix=prefix) as versions:
-                self._write(versions, _on_disk(disk, SENSOR_LOADS), SENSORS_S, min(self.scale.rounds, 3))
+            with self.versions(prefix=prefix) as versions:
+                self.write(versions, on_disk(disk, SENSOR_LOADS), SENSORS_S, min(self.scale.rounds, 3))
 
-    def _write(
-        self, systems: Sequence[System], loads: Sequence[WriteLoad], seconds: float, rounds: int
+    def write(
+        self,
+        systems: Sequence[System],
+        loads: Sequence[WriteLoad],
+        seconds: float,
+        rounds: int,
+        first_place: int = 0,
     ) -> None:
-        for place, load in enumerate(loads):
+        """Measure each load on series of its own, which begin at its place times SERIES_APART."""
+        for place, load in enumerate(loads, first_place):
             for number, system in in_turns(systems, rounds):
                 writing.measure(
                     *(self.figures, system, self.folder, load, ("--seconds", seconds)),
@@ -155,7 +167,7 @@ class Run(Struct, frozen=True):
                 )
 
     def delays(self) -> None:
-        with self._versions() as versions, self._etcd() as etcd:
+        with self.versions() as versions, self.etcd() as etcd:
             systems: list[System] = [*versions, etcd]
             for number, system in in_turns(systems, self.scale.rounds):
                 # Each node has one watcher, so the last is that of the slower follower.
@@ -167,13 +179,13 @@ class Run(Struct, frozen=True):
                 broker.measure_lone_messages(self.figures, serving, count=EVENTS)
 
     def start(self) -> None:
-        with self._versions() as versions:
+        with self.versions() as versions:
             for _, version in in_turns(versions, self.scale.rounds):
                 keeping.measure_ready(self.figures, version)
 
     def fail(self, fault: str) -> None:
         is_linked = fault == "cut"
-        with self._versions(is_linked=is_linked) as versions, self._etcd(is_linked=is_linked) as etcd:
+        with self.versions(is_linked=is_linked) as versions, self.etcd(is_linked=is_linked) as etcd:
             systems: list[System] = [*versions, etcd]
             for trial, system in in_turns(systems, self.scale.faults):
                 # etcd's gaps are long, and only for orientation.
@@ -181,7 +193,7 @@ class Run(Struct, frozen=True):
                     failing.measure_fault(self.figures, system, fault, trial=trial, after_s=1.5)
 
     @contextmanager
-    def _versions(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> Iterator[list[Raftberry]]:
+    def versions(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> Iterator[list[Raftberry]]:
         versions = [Raftberry(self.folder / str(place), one) for place, one in enumerate(self.programs)]
         with ExitStack() as stack:
             for version in versions:
@@ -190,13 +202,13 @@ class Run(Struct, frozen=True):
                 stack.enter_context(running(version, is_linked=is_linked))
             yield versions
 
-    def _etcd(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> AbstractContextManager[System]:
+    def etcd(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> AbstractContextManager[System]:
         etcd = Etcd(self.folder / "etcd")
         etcd.prefix = prefix
         return running(etcd, is_linked=is_linked)
 
 
-def _on_disk(disk: str, loads: Sequence[WriteLoad]) -> list[WriteLoad]:
+def on_disk(disk: str, loads: Sequence[WriteLoad]) -> list[WriteLoad]:
     return [replace(load, key=f"{load.key}, {disk}", title=f"{disk}: {load.title}") for load in loads]
 
 

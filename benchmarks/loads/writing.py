@@ -41,12 +41,16 @@ class WriteLoad(Struct, frozen=True):
     beside_ms: int = 0
     """The period of one more client, whose writes do not count."""
 
+    is_message: bool = False
+    """Whether each client is a sensor that sends the SDK's message: a reading of each of its series, numbered."""
+
     def options(self, first_series: int) -> list[str | float]:
         return [
             *("--clients", self.clients, "--in-flight", self.in_flight, "--batch", self.batch),
             *("--series", self.series or self.clients, "--series-per-message", self.series_per_message),
             *("--first-series", first_series, "--rest-ms", self.rest_ms, "--every-ms", self.every_ms),
             *(("--streams",) if self.is_stream else ()),
+            *(("--metrics", self.series_per_message) if self.is_message else ()),
         ]
 
 
@@ -60,6 +64,19 @@ class Way(NamedTuple):
 UNARY: Final = (
     WriteLoad("unary-1", "unary, 1 client at the leader", 1, is_at_leader=True),
     *(WriteLoad(f"unary-{clients}", f"unary, {clients:,} clients", clients) for clients in (64, 1000)),
+)
+MESSAGE_VALUES: Final = 5
+MESSAGES: Final = tuple(
+    WriteLoad(
+        f"messages-{clients}",
+        f"{clients:,} sensors with the SDK's message",
+        clients,
+        batch=MESSAGE_VALUES,
+        series=clients * MESSAGE_VALUES,
+        series_per_message=MESSAGE_VALUES,
+        is_message=True,
+    )
+    for clients in (300, 1000)
 )
 STREAM: Final = (
     *(
@@ -149,10 +166,14 @@ def measure(
         figures.note(load.key, load.title, quantity, system.name, value)
 
     cpu_s = sum(late.cpu_s - early.cpu_s for early, late in zip(before, after, strict=True))
-    note("rate", result["per_second"])
+    if load.is_message:
+        note("writes", result["per_second"] / load.batch)
+        note("cpu-write", cpu_s / result["readings"] * load.batch * 1e6)
+    else:
+        note("rate", result["per_second"])
+        note("cpu", cpu_s / result["readings"] * 100_000)
     note("p50", result["p50_ms"])
     note("p99", result["p99_ms"])
-    note("cpu", cpu_s / result["readings"] * 100_000)
     if device is not None and device_after is not None:
         note("device", (device_after - device) / result["readings"] / len(system.pids()))
     note("client", result["client_cpu_share"] * 100)

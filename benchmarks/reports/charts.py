@@ -14,7 +14,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from msgspec import Struct
 
-from benchmarks.harness.figures import Figures
+from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures
 from benchmarks.reports.goals import number
 
 COLOURS: Final = {
@@ -62,6 +62,14 @@ class Chart(Struct, frozen=True):
 
 
 CHARTS: Final = (
+    Chart(
+        *("sensors", "Sensors that send five values: more is better", "messages/s", "writes"),
+        tuple(
+            (f"messages-{count}, {disk}", f"{count:,} sensors,\n{disk}")
+            for disk in (SLOW_DISK, FAST_DISK)
+            for count in (300, 1000)
+        ),
+    ),
     Chart(
         *("unary", "Single readings: more is better", "readings/s", "rate"),
         (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import statistics
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from benchmarks.harness.figures import PART_PREFIX, QUANTITIES, Figures, Key
@@ -97,12 +97,7 @@ def other_tables(figures: Figures) -> str:
             and not any(name in NOT_SYSTEMS for name in values)
         ):
             tables.setdefault(frozenset(values), {})[key] = _title(figures, key)
-    return "\n\n".join(_by_system(figures, rows, cell) for rows in tables.values())
-
-
-def summary(figures: Figures, rows: Mapping[Key, str]) -> str:
-    """Return the medians of those of the rows that were measured."""
-    return _by_system(figures, rows, lambda values: number(statistics.median(values)) if values else "")
+    return "\n\n".join(summary(figures, rows) for rows in tables.values())
 
 
 def panel_table(figures: Figures) -> str:
@@ -120,30 +115,29 @@ def _columns(figures: Figures, rows: Mapping[Key, str]) -> list[str]:
     return [name for name in figures.systems() if name in counts and 2 * counts[name] >= len(measured)]
 
 
-def _by_system(figures: Figures, rows: Mapping[Key, str], show: Callable[[Sequence[float]], str]) -> str:
-    """Return a table with a column for each system, unless that would be mostly empty."""
+def summary(figures: Figures, rows: Mapping[Key, str]) -> str:
+    """Return median and range of the measured rows, with a column for each system unless that is mostly empty."""
     measured = {title: figures.values[key] for key, title in rows.items() if key in figures.values}
     systems = _columns(figures, rows)
     lines = [_row(["", *map(_display_name, systems)]), "|---" + "|--:" * len(systems) + "|"]
     for title, values in measured.items():
-        lines.append(_row([title, *(show(values.get(name, ())) for name in systems)]))
+        lines.append(_row([title, *(cell(values.get(name, ())) for name in systems)]))
     return "\n".join(lines)
 
 
-def ratio_table(figures: Figures) -> str:
+def ratio_table(figures: Figures, rows: Mapping[Key, str] | None = None) -> str:
     """Return the figures of each system, and beside each other system the ratio of our median to its median.
 
-    The latencies of a load with a rate are left out, because its clients wait for their answers.
+    Without `rows`, it has all but the latencies of loads with a rate, whose clients wait for their answers.
     """
     others = [name for name in figures.systems() if name != OURS]
     header = ["", "this tree", *(title for name in others for title in (name, "ratio"))]
     lines = [_row(header), "|---" + "|--:" * (len(header) - 1) + "|"]
-    for key, values in figures.values.items():
-        load, quantity = key
-        if quantity == "client" or (quantity in ("p50", "p99") and (load, "rate") in figures.values):
+    for key, title in (rows or _all_rows(figures)).items():
+        if (values := figures.values.get(key)) is None:
             continue
         ours = figures.median(*key, OURS)
-        cells = [_title(figures, key), cell(values.get(OURS, ()))]
+        cells = [title, cell(values.get(OURS, ()))]
         for name in others:
             theirs = figures.median(*key, name)
             cells += [
@@ -152,6 +146,14 @@ def ratio_table(figures: Figures) -> str:
             ]
         lines.append(_row(cells))
     return "\n".join(lines)
+
+
+def _all_rows(figures: Figures) -> dict[Key, str]:
+    return {
+        (load, quantity): _title(figures, (load, quantity))
+        for load, quantity in figures.values
+        if quantity != "client" and not (quantity in ("p50", "p99") and (load, "rate") in figures.values)
+    }
 
 
 def floor_table(figures: Figures) -> str:

@@ -54,8 +54,10 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
 
 
 def fill(page: str, texts: Mapping[str, str]) -> str:
-    """Return the page with its marked parts replaced. Raise KeyError for a mark without a text."""
-    return MARK.sub(lambda found: f"{found[1]}{texts[found[2]]}\n{found[3]}", page)
+    """Return the page with these marked parts replaced. Other marks belong to another command, and stay."""
+    return MARK.sub(
+        lambda found: f"{found[1]}{texts[found[2]]}\n{found[3]}" if found[2] in texts else found[0], page
+    )
 
 
 def setting(slices: Sequence[Mapping[str, Any]]) -> str:

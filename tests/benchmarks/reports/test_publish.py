@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.figures import Figures
-from benchmarks.reports import charts, markdown, publish
+from benchmarks.loads import versions, writing
+from benchmarks.reports import charts, headline, markdown, publish
 
 
 def slice_of(figures: Figures) -> dict[str, object]:
@@ -34,6 +35,15 @@ def small_figures() -> Figures:
     return figures
 
 
+def sensor_figures() -> Figures:
+    figures = Figures()
+    for load, quantity in reversed(headline.FULL):
+        for system, value in (("raftberry", 300), ("b0a9ced1", 200), ("etcd", 400)):
+            for factor in (1, 3, 2):
+                figures.note(load, load, quantity, system, value * factor)
+    return figures
+
+
 def test_only_marked_parts_of_the_page_change() -> None:
     page = "before\n<!-- begin goals -->\nold\n<!-- end goals -->\nafter\n"
     new = publish.fill(page, {"goals": "new"})
@@ -41,16 +51,40 @@ def test_only_marked_parts_of_the_page_change() -> None:
     assert publish.fill(new, {"goals": "new"}) == new
 
 
-def test_a_mark_without_a_text_is_an_error() -> None:
-    with pytest.raises(KeyError, match="goles"):
-        publish.fill("<!-- begin goles -->\n<!-- end goles -->", {"goals": "new"})
+def test_the_marks_of_another_command_stay_as_they_are() -> None:
+    page = "<!-- begin headline -->\nold\n<!-- end headline -->"
+    assert publish.fill(page, {"goals": "new"}) == page
 
 
 def test_every_mark_of_the_pages_is_filled() -> None:
-    pages = publish.PAGE.read_text("utf-8") + publish.FULL.read_text("utf-8")
+    pages = "".join(page.read_text("utf-8") for page in headline.PAGES)
     texts = publish.parts([slice_of(small_figures())], small_figures())
+    texts |= headline.parts(slice_of(sensor_figures()), sensor_figures())
     assert set(re.findall(r"<!-- begin (\w+) -->", pages)) == set(texts)
-    publish.fill(pages, texts)
+
+
+def test_the_headline_leads_with_sensors_on_slow_disks_and_names_ranges_and_the_processor() -> None:
+    texts = headline.parts(slice_of(sensor_figures()), sensor_figures())
+    head, _, first, *_, method = texts["headline"].splitlines()
+    assert head == "|  | Raftberry | etcd |"
+    assert first.startswith("| 300 sensors, a Pi's slow flushes")
+    assert first.endswith("| 600 (300 to 900) | 800 (400 to 1,200) |")
+    assert "3 rounds" in method
+    assert "2 x Card" in method
+    assert "| 600 (300 to 900) | 400 (200 to 600) | 1.50 | 800 (400 to 1,200) | 0.75 |" in texts["ratios"]
+
+
+def test_each_row_of_the_headline_is_a_load_that_it_measures() -> None:
+    loads = (*writing.MESSAGES, *writing.UNARY, *writing.BULK)
+    keys = {load.key for disk in versions.DISKS for load in versions.on_disk(disk, loads)}
+    assert {load for load, _ in headline.SHORT | headline.FULL} <= keys | {"house"}
+
+
+def test_a_headline_with_a_failure_is_not_published() -> None:
+    figures = sensor_figures()
+    figures.fail("house", "the usual house", "raftberry", "no leader")
+    with pytest.raises(SystemExit, match="no leader"):
+        headline.publish(slice_of(figures))
 
 
 def test_the_setting_names_the_machine_and_the_command() -> None:
@@ -90,5 +124,5 @@ def test_charts_are_drawn_of_what_was_measured_and_are_the_same_each_time(tmp_pa
 
 
 def test_every_picture_of_the_page_is_a_chart_and_every_chart_is_shown() -> None:
-    shown = re.findall(r"pictures/performance-(\w+)\.svg", publish.FULL.read_text("utf-8"))
-    assert sorted(shown) == sorted(chart.name for chart in charts.CHARTS)
+    shown = re.findall(r"pictures/performance-(\w+)\.svg", publish.FULL.read_text("utf-8") + headline.PICTURE)
+    assert sorted(set(shown)) == sorted(chart.name for chart in charts.CHARTS)

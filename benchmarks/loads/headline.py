@@ -1,0 +1,104 @@
+"""The figures that the README leads with: many sensors with the SDK's message, beside etcd and another version.
+
+    script/benchmark headline --against COMMIT [--rounds N] [--source]  measure, in about ten minutes
+    script/benchmark headline --publish                                 put the last run into the pages
+
+Sensors and single readings are measured on this disk, and with flushes of 3 to 10 ms. Bulk and the usual house show
+that a gain for sensors has cost nothing elsewhere. The clusters run at once, and take short turns.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Final
+
+from benchmarks.harness import machine, packages
+from benchmarks.harness.checkouts import add_source_option, programs_of
+from benchmarks.harness.installed import enter_own_network
+from benchmarks.loads import versions, writing
+from benchmarks.reports import headline, markdown
+from benchmarks.systems import System
+from tests.process.support.nodes import ROOT
+
+RAW: Final = ROOT / "build" / "benchmarks" / "headline.json"
+
+HOUSE_ROUND_S: Final = 12
+MESSAGES_S: Final = 3
+"""Long enough for each of 1,000 sensors to send several messages to the slowest system."""
+
+
+def measure_writes(run: versions.Run, disk: str) -> None:
+    prefix, rounds = versions.DISKS[disk], run.scale.rounds
+    with run.versions(prefix=prefix) as ours, run.etcd(prefix=prefix) as etcd:
+        systems: list[System] = [*ours, etcd]
+        # Each round has the same sensors, as a cluster has from day to day.
+        for load in versions.on_disk(disk, writing.MESSAGES):
+            for _, system in versions.in_turns(systems, rounds):
+                writing.measure(
+                    run.figures, system, run.folder, load, ("--seconds", MESSAGES_S), first_series=0
+                )
+        # Bulk comes last, because the systems go on to store it during the others' turns.
+        loads = [*writing.UNARY[:2], *(() if prefix else writing.BULK[:1])]
+        run.write(systems, versions.on_disk(disk, loads), versions.WRITE_S, rounds, first_place=1)
+
+
+def measure(run: versions.Run) -> None:
+    for disk in versions.DISKS:
+        with run.figures.trying(disk, "raftberry"):
+            measure_writes(run, disk)
+    with run.figures.trying("house", "raftberry"):
+        run.house(run.scale.rounds)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="script/benchmark headline",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--against", metavar="COMMIT", help="a commit, or the path of a checkout")
+    parser.add_argument("--rounds", type=int, default=5, help="each takes under two minutes (default: 5)")
+    parser.add_argument(
+        "--publish", action="store_true", help="no measuring: tables and chart of the last run"
+    )
+    add_source_option(parser)
+    options = parser.parse_args()
+    if options.publish:
+        if not RAW.exists():
+            parser.error(f"there is no run to publish in {RAW}: measure first")
+        headline.publish(json.loads(RAW.read_text("utf-8")))
+        return 0
+    if options.rounds < 1:
+        parser.error("--rounds is at least 1")
+    programs = programs_of(options.against, is_source=options.source)
+    packages.fetch("etcd")
+    setting = {
+        "command": " ".join([parser.prog, *sys.argv[1:]]),
+        "machine": machine.description(),
+        "load_average": os.getloadavg()[0],
+        "versions": {"etcd": packages.version("etcd")},
+    }
+    enter_own_network()
+    begun_s = time.monotonic()
+    with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
+        scale = versions.Scale(options.rounds, faults=0, house_s=options.rounds * HOUSE_ROUND_S)
+        run = versions.Run(programs, Path(folder), scale)
+        measure(run)
+    RAW.write_text(json.dumps(setting | {"figures": run.figures.as_json()}, indent=1) + "\n", "utf-8")
+    print(
+        f"It took {time.monotonic() - begun_s:.0f} s. Raw figures: {RAW.relative_to(ROOT)}", file=sys.stderr
+    )
+    print(
+        setting["machine"], headline.ratio_table(run.figures), markdown.all_failures(run.figures), sep="\n\n"
+    )
+    return bool(run.figures.failures)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

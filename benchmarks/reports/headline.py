@@ -1,0 +1,89 @@
+"""Puts a run of `script/benchmark headline` into the pages: a short table, one with ratios, and a chart."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures, Key
+from benchmarks.reports import charts, markdown
+from benchmarks.reports import publish as pages
+from benchmarks.reports.goals import OURS
+
+PAGES: Final = (pages.ROOT / "README.md", pages.PAGE, pages.FULL)
+
+PICTURE: Final = "![Messages of sensors per second](../docs/pictures/performance-sensors.svg)"
+
+SHORT: Final[dict[Key, str]] = {
+    (f"messages-300, {SLOW_DISK}", "writes"): "300 sensors, a Pi's slow flushes: messages per second",
+    (f"messages-1000, {SLOW_DISK}", "writes"): "1,000 sensors, slow flushes: messages per second",
+    (f"messages-300, {FAST_DISK}", "writes"): "300 sensors, a PC's disk: messages per second",
+    (f"messages-300, {FAST_DISK}", "cpu-write"): "- CPU of all nodes per message, µs",
+    (f"unary-1, {SLOW_DISK}", "rate"): "One client, slow flushes: single readings per second",
+    (f"unary-1, {FAST_DISK}", "rate"): "One client, a PC's disk: single readings per second",
+    (f"bulk, {FAST_DISK}", "rate"): "Bulk, a PC's disk: readings per second",
+}
+
+FULL: Final[dict[Key, str]] = {
+    **{
+        (f"messages-{count}, {disk}", quantity): title
+        for disk in (SLOW_DISK, FAST_DISK)
+        for count in (300, 1000)
+        for quantity, title in (
+            ("writes", f"{count:,} sensors, {disk}: messages per second"),
+            ("cpu-write", "- CPU of all nodes per message, µs"),
+        )
+    },
+    **{
+        (f"{load}, {disk}", quantity): title
+        for load, name, disks in (
+            ("unary-1", "One bare reading, 1 client", (SLOW_DISK, FAST_DISK)),
+            ("unary-64", "One bare reading, 64 clients", (SLOW_DISK, FAST_DISK)),
+            ("bulk", "Bulk", (FAST_DISK,)),
+        )
+        for disk in disks
+        for quantity, title in (
+            ("rate", f"{name}, {disk}: readings per second"),
+            ("cpu", "- CPU of all nodes per 100,000 readings, s"),
+        )
+    },
+    ("house", "busy-all"): "The usual house: CPU of all nodes, % of a core",
+}
+
+
+def publish(run: Mapping[str, Any]) -> None:
+    """Update the pages and the chart from the raw figures of one run."""
+    figures = Figures.from_json(run["figures"])
+    if figures.failures:
+        raise SystemExit(f"benchmark: nothing was published, because of:\n{markdown.all_failures(figures)}")
+    for path in charts.draw(figures, pages.PICTURES):
+        print(path.relative_to(pages.ROOT))
+    texts = parts(run, figures)
+    for page in PAGES:
+        page.write_text(pages.fill(page.read_text("utf-8"), texts), "utf-8")
+    print(texts["headline"])
+
+
+def parts(run: Mapping[str, Any], figures: Figures) -> dict[str, str]:
+    """Return the text for each marked part of the pages that this run fills."""
+    beside_etcd = Figures(
+        {
+            key: {name: values[name] for name in (OURS, "etcd")}
+            for key, values in figures.values.items()
+            if key in SHORT
+        }
+    )
+    rounds = len(next(iter(beside_etcd.values.values()))[OURS])
+    machine = run["machine"].partition(",")[0]
+    method = (
+        f"These are medians of {rounds} rounds, with their ranges. Three nodes with TLS share one machine: "
+        f"{machine}."
+    )
+    return {
+        "headline": f"{markdown.summary(beside_etcd, SHORT)}\n\n{method}",
+        "ratios": f"{pages.setting([run])}\n\n{ratio_table(figures)}\n\n{PICTURE}",
+    }
+
+
+def ratio_table(figures: Figures) -> str:
+    return markdown.ratio_table(figures, FULL)
