@@ -481,6 +481,11 @@ class RetentionKeeper:
         self._release(job, [drop for drop in job.drops if not self._awaits_stretch(job, drop)])
         if self._urgent.is_active:
             self._drop_rolled_up(job)
+        elif job.drop_again:
+            # With one stretch for each search, a policy would never catch up with fast series.
+            self._queue_drops(job.drop_again)
+            # The next round must begin after this one's drops, or it would compare the same stretch.
+            self._propose_aged_drops()
         # While late readings keep coming, the same stretch would be computed without end.
         set_back = [name for name in job.again if job.stretch_readings and self._is_set_back(job, name)]
         self._to_roll_up += [name for name in job.again if name not in set_back]
@@ -510,15 +515,18 @@ class RetentionKeeper:
 
     def _drop_rolled_up(self, job: RollUpJob) -> None:
         """Queue the drops that a finished round has made possible, which would otherwise wait for the next search."""
-        state = self._node.state
         # A series whose drop has joined the round had its turn. With a refused roll-up, it would return without end.
         left_out = {*job.again, *((drop.sensor, drop.metric) for drop in job.drops)}
         if job.stretch_readings:
             left_out -= {*job.again, *job.drop_again}
-        for name in dict.fromkeys(job.drop_again + job.names):
+        self._queue_drops([name for name in job.drop_again + job.names if name not in left_out])
+
+    def _queue_drops(self, names: list[Name]) -> None:
+        state = self._node.state
+        for name in dict.fromkeys(names):
             series = state.find_series(*name)
             policy = state.retention.policies.find(*name)
-            if series is not None and policy is not None and name not in left_out:
+            if series is not None and policy is not None:
                 self._queue_drop(series, policy, policy.keep_ns, retention_now_ns(self._node))
 
     def _compare_windows(self, job: RollUpJob) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -217,6 +218,26 @@ def test_late_readings_do_not_keep_a_long_computation_from_its_end(made: Cluster
     monkeypatch.setattr(keeper, "compute", compute_beside_a_late_reading)
     made.run_for(660_000)
     assert (window_count(made, "other"), round_count) == (600, 2)
+
+
+def test_one_search_drops_all_that_is_too_old_although_its_rounds_are_limited(
+    made: Cluster, monkeypatch
+) -> None:
+    begin(made)
+    sensors = ["a", "b", "c"]
+    for sensor in sensors:
+        write_history(made, sensor, 300)
+    made.run_for(660_000)
+    monkeypatch.setattr(keeper, "STRETCH_READINGS", 50)
+    compare = mock.Mock(wraps=keeper.compare)
+    monkeypatch.setattr(keeper, "compare", compare)
+    submit(made, made.leader, set_policy(replace(POLICY, keep_ns=HOUR_NS)))
+    made.run_for(600_000)
+    firsts = [made.leader.core.state.find_series(sensor, "m").first_time for sensor in sensors]
+    assert min(firsts) >= minute(made, 71)
+    assert [window_count(made, sensor) for sensor in sensors] == [300] * 3
+    # No stretch is compared twice.
+    assert compare.call_count <= 3 * 300 // 50
 
 
 def test_an_idle_cluster_writes_nothing(made: Cluster) -> None:
