@@ -131,6 +131,24 @@ async def test_a_flapping_link_is_stored_no_more_often_than_figures_until_it_has
     assert count_stores(int(NEWS_AFTER_S), is_failing=lambda _: False) == 1
 
 
+@pytest.mark.parametrize("news", [{"is_failing": True}, {"doubtful_series_count": 1}])
+async def test_the_first_news_under_a_leader_is_stored_soon_after_hours_of_figures(
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch, news: dict
+) -> None:
+    clock = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr(statuses, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    stored = node.state.settings.forwarding.statuses
+    steady = stored["centre"] = replace(STALLED, is_failing=False)
+    keeper = keeper_of(node)
+    for count in range(12):
+        clock.now_s += FIGURES_AFTER_S
+        keeper.note("centre", replace(steady, waiting_count=count), NOW_NS)
+        stored["centre"] = keeper._take_if_due("centre")
+    clock.now_s += NEWS_AFTER_S
+    keeper.note("centre", replace(steady, **news), NOW_NS)
+    assert keeper._take_if_due("centre")
+
+
 async def test_a_refusal_replaces_an_older_error_and_is_named_in_the_problem(node: MemoryNode) -> None:
     keeper = keeper_of(node)
     keeper.note("centre", STALLED, NOW_NS)

@@ -85,7 +85,7 @@ class StatusKeeper:
             )
         if _kind(status) != _kind(before):
             now_s = time.monotonic()
-            if now_s >= self._changed_s.get(name, now_s) + STEADY_AFTER_S:
+            if name not in self._changed_s or now_s >= self._changed_s[name] + STEADY_AFTER_S:
                 self._news_delays_s.pop(name, None)
             self._changed_s[name] = now_s
         self._reports.live[name] = status
@@ -146,4 +146,5 @@ def _kind(status: ForwardStatus) -> Hashable:
         bool(status.refused_series_count),
         bool(status.refused_count),
         bool(status.lost_count),
+        bool(status.doubtful_series_count),
     )
