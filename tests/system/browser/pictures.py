@@ -200,7 +200,8 @@ def keep(name: str, *screens: Image.Image) -> None:
     for place, screen in enumerate(screens):
         picture.paste(screen, (place * (width + GAP_PX), 0))
     file = PICTURES / f"{name}.png"
-    picture.quantize(COLOURS, dither=Image.Dither.NONE).save(file, optimize=True)
+    # An octree, which newer Pillow takes by default, merges the white cards with their light grey background.
+    picture.quantize(COLOURS, Image.Quantize.MEDIANCUT, dither=Image.Dither.NONE).save(file, optimize=True)
     print(f"{file}: {file.stat().st_size / 1024:.0f} KiB")
 
 
