@@ -29,6 +29,7 @@ function answer() {
     const role = node === "c" ? "leader" : "follower";
     const usual = { name: node, role, has_quorum: true, peers, member_states, problems: [], resources: {} };
     const status = { ...usual, ...said[node] };
+    if (status.member_states === null) delete status.member_states;
     live.take({ node, sent_ms: Date.now(), received_ms: Date.now(), status, events: [] });
   }
   Date.now = () => 30 * 60e3;
@@ -119,6 +120,13 @@ def test_a_dead_node_is_one_problem_however_many_report_it(tmp_path: Path) -> No
     assert problems == [
         "b is unreachable, but the others are a majority, and writes go on. | a,c: b is not connected"
     ]
+
+
+def test_a_page_that_has_moved_to_a_node_without_member_states_names_the_dead_node(tmp_path: Path) -> None:
+    """During an upgrade, the page's address can move to a node of 0.7.0."""
+    old = {"member_states": None}
+    assert shown(tmp_path, ALL, a=old) == ("All 3 nodes work.", [])
+    assert shown(tmp_path, B_DEAD, a=old) == shown(tmp_path, B_DEAD)
 
 
 def test_a_node_that_catches_up_is_not_unreachable_for_lack_of_its_status(tmp_path: Path) -> None:
