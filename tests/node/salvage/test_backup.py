@@ -23,6 +23,7 @@ from appliance.state.operations import encode_command, write_readings
 from appliance.state.reading_writes import ReadingWrites
 from appliance.state.retention.policies import drop_readings
 from appliance.state.settings.forwarding import StoredReceiver, set_receiver, store_progress
+from appliance.state.small_writes import SmallWrites
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta
 from appliance.storage.remains.lmdb_pages import LmdbPages
@@ -273,7 +274,7 @@ def test_only_a_salvage_skips_entries_whose_apply_raises(original, data, monkeyp
             raise KeyError("a bug")
 
     monkeypatch.setattr(ReadingWrites, "store", store_and_fail)
-    monkeypatch.setattr(ReadingWrites, "_decode_if_small", lambda *_: None)
+    monkeypatch.setattr(SmallWrites, "decode", lambda *_: None)
     directory = DataDirectory.open(data, name="pi", machine_id="m", founders=["pi"], draw_member_id=lambda: 1)
     with closing(directory), pytest.raises(ApplyFailed, match=f"entry {last - 9} .*KeyError.*--salvage"):
         list(backup_of_directory(directory, wall_ns=1))
