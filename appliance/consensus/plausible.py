@@ -12,6 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from appliance.consensus.link_trial import PROBE_BYTES_MAX
+from appliance.consensus.slow_link import GOAL_BYTES_MAX
 from appliance.errors import Fatal
 from appliance.limits import ENTRY_BYTES_MAX, KIB, SNAPSHOT_CHUNK_BYTES
 from appliance.model import CONFIGURATION, DEFLATED, NO_OP, REGULAR
@@ -47,6 +48,8 @@ def implausible(frame: peer_pb2.Frame, own_term: int) -> str:
             return "" if frame.pre_vote.next_term == frame.term + 1 else "impossible_term"
         case "forward":
             return _of_forward(frame.from_member, frame.forward)
+        case "link_trial":
+            return "" if frame.link_trial.goal_bytes <= GOAL_BYTES_MAX else "impossible_number"
         case "link_probe":
             return "" if len(frame.link_probe.padding) <= PROBE_BYTES_MAX else "impossible_number"
         case "snapshot_chunk":

@@ -7,9 +7,11 @@ evidently impossible are dropped.
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from appliance.consensus.slow_link import GOAL_BYTES_MAX
 from appliance.model import NO_OP, REGULAR, Configuration, Member, MemberId
 from appliance.state.configuration import encode_configuration
 from appliance.state.operations import encode_command, put_key
@@ -157,3 +159,11 @@ def test_entries_out_of_order_are_refused() -> None:
             sent(three, leader, target, append_entries=entries)
         assert sum(target.core.engine.dropped_count.values()) == 4
         assert target.core.log.last_index == last
+
+
+@pytest.mark.parametrize(("beyond", "dropped"), [(-1, {}), (0, {}), (1, {"impossible_number": 1})])
+def test_a_trial_of_links_that_no_leader_asks_for_is_not_begun(beyond: int, dropped: dict[str, int]) -> None:
+    with cluster() as three:
+        leader = three.elect()
+        trial = peer_pb2.LinkTrial(number=1, goal_bytes=GOAL_BYTES_MAX + beyond)
+        assert sent(three, leader, three.followers[0], link_trial=trial) == dropped
