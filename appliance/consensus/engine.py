@@ -370,7 +370,7 @@ class Engine:
         was_vote_durable = log.is_vote_durable
         log.made_durable(sequence)
         self._guard.on_durable()
-        if log.is_vote_durable and not was_vote_durable:
+        if not was_vote_durable and log.is_vote_durable:
             # H58: the votes and requests of this term leave only now, and need their time.
             self._election.postpone()
             self._reschedule()

@@ -163,10 +163,11 @@ class StateMachine(StateReads):
         tables.series.present.begin_entry(message.time_unix_nano)
         plain = OperationResult(Verdict.APPLIED, index, term)
         results: list[OperationResult] = []
-        self._writes.reading_count = 0
+        operations = message.operations[:]
+        self._writes.begin_entry(len(operations))
         skipped: list[int] = []
         has_only_writes = True
-        for ordinal, operation in enumerate(message.operations[:]):
+        for ordinal, operation in enumerate(operations):
             self._ordinal = ordinal
             result = self._apply_operation(operation, plain)
             results.append(result)
@@ -185,7 +186,14 @@ class StateMachine(StateReads):
                 tables.gone.add(index, deleted)
             tables.series.deleted = []
         return Applied(
-            index, term, tuple(results), outcome, message, self._writes.reading_count, has_only_writes
+            index,
+            term,
+            tuple(results),
+            outcome,
+            message,
+            self._writes.reading_count,
+            has_only_writes,
+            operations,
         )
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Applied:

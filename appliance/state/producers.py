@@ -21,6 +21,7 @@ from __future__ import annotations
 from array import array
 from bisect import insort
 from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 from hashlib import blake2b
 from types import MappingProxyType
 from typing import Final
@@ -488,8 +489,12 @@ def producer_key(producer_id: str, token: str) -> str:
     return producer_id + _SEPARATOR + token if token else producer_id
 
 
+@lru_cache(maxsize=2_048)
 def _digest(subject: bytes) -> int:
-    """Hash a series name or key to 64 bits, never 0. Unlike with a CRC, a client cannot forge a collision."""
+    """Hash a series name or key to 64 bits, never 0. Unlike with a CRC, a client cannot forge a collision.
+
+    The cache serves sensors, each of which has the same subject in all its writes.
+    """
     return int.from_bytes(blake2b(subject, digest_size=8).digest(), "big") or 1
 
 

@@ -57,7 +57,7 @@ _IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
 
 
 class ReadingWrites:
-    """Applies writes. reading_count: the number of readings written since it was set to 0.
+    """Applies writes. reading_count: the number of readings written since `begin_entry`.
 
     `write_batch` and `write_one` may leave readings pending. Call `flush` before any other operation, and at the end.
     """
@@ -66,6 +66,11 @@ class ReadingWrites:
         self.tables = tables
         self.reading_count = 0
         self._small = SmallWrites(tables, self._append)
+        self._is_lone = False
+
+    def begin_entry(self, operation_count: int) -> None:
+        self.reading_count = 0
+        self._is_lone = operation_count == 1
 
     def flush(self, now: Now) -> None:
         """Store the pending small writes."""
@@ -247,6 +252,11 @@ class ReadingWrites:
         kind = FLOAT_KIND + (reading.series & 1)
         row = row_by_ref(stats, ref_id(reading.series >> 1, kind))
         key, value = stats.keys[row], _VALUE.pack(reading.value)
+        if self._is_lone and not operation.sequence:
+            # There is nothing to merge it with.
+            self._small.store_each([(row, reading.time_unix_nano, *_INT64.unpack(value))], now)
+            self.reading_count += 1
+            return plain
         small = _INT64.pack(row), _INT64.pack(reading.time_unix_nano), value, key
         if not operation.sequence:
             self._small.add(small)

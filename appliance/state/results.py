@@ -5,7 +5,7 @@ All are immutable values, so that any thread may hold them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import Enum
 
 from msgspec import Struct, field
@@ -99,6 +99,9 @@ class Applied(Struct, frozen=True):
     reading_count: int = 0
     has_only_writes: bool = False
     """True if every operation wrote readings, so that the entry need not be searched for other kinds."""
+
+    operations: Sequence[command_pb2.Operation] = ()
+    """Those of `command`. Each loop over the message itself would make their Python objects again."""
 
 
 class SeriesLatest(Struct, frozen=True):

@@ -105,14 +105,14 @@ class SmallWrites:
             return count
         for rows, times, values, _ in writes:
             if len(rows) == 8:
-                self._store_each([_READING.unpack(rows + times + values)], now)
+                self.store_each([_READING.unpack(rows + times + values)], now)
             elif self._is_one_by_one(len(rows) // 8):
                 columns = (
                     memoryview(rows).cast("q"),
                     memoryview(times).cast("q"),
                     memoryview(values).cast("q"),
                 )
-                self._store_each(zip(*columns, strict=True), now)
+                self.store_each(zip(*columns, strict=True), now)
             else:
                 self._append_batch(RowReadings(_column(rows), _column(times), _column(values)), now)
         return count
@@ -137,7 +137,7 @@ class SmallWrites:
         for owner, own in groupby(others, itemgetter(0)):
             readings = [reading[1:] for reading in own]
             if self._is_one_by_one(counts[owner]):
-                self._store_each(readings, now)
+                self.store_each(readings, now)
             else:
                 columns = np.array(readings).T.copy()
                 self._append_batch(RowReadings(columns[0], columns[1], columns[2]), now)
@@ -163,7 +163,7 @@ class SmallWrites:
         # The count of a meter is evaluated once, after all of a write's readings.
         return count == 1 or (count <= ONE_BY_ONE_READINGS_MAX and not self._tables.alarms.has_meters)
 
-    def _store_each(self, readings: Iterable[tuple[int, ...]], now: Now) -> None:
+    def store_each(self, readings: Iterable[tuple[int, ...]], now: Now) -> None:
         """Store readings one by one, and evaluate the alarms after each."""
         tables = self._tables
         series, alarms, late_arrivals = tables.series, tables.alarms, tables.late_arrivals

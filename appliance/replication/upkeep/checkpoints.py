@@ -179,7 +179,7 @@ class Checkpoints:
 
     def applied(self, applied: Applied, entry: bytes) -> None:
         """Count an applied entry towards the next checkpoint (size, replay time), and note if it deleted anything."""
-        operations = applied.command.operations if applied.command is not None else ()
+        operations = applied.operations
         entry_bytes = command_bytes(entry)
         self.applied_bytes += entry_bytes
         # The history that a new member gets is no growth of the cluster, up to and including its promotion.

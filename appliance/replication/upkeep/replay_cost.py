@@ -64,7 +64,7 @@ def replay_cost_us(applied: Applied, entry: bytes, *, has_alarms: bool) -> int:
     cost_us = ENTRY_US + KIB_US * command_bytes(entry) // KIB
     if has_alarms:
         cost_us += ALARMS_US * len(applied.results) + ALARMS_READING_NS * applied.reading_count // 1_000
-    for operation in applied.command.operations if applied.command is not None else ():
+    for operation in applied.operations:
         kind = operation.WhichOneof("kind")
         cost_us += OPERATION_US.get(kind, OTHER_OPERATION_US)
         if kind == "change_broker":

@@ -268,7 +268,7 @@ class WritePath:
         member = self._me.member_id
         boot = self._me.boot_nonce
         is_all_ours = True
-        for operation, result in zip(applied.command.operations[:], applied.results, strict=True):
+        for operation, result in zip(applied.operations, applied.results, strict=True):
             if operation.origin_member == member and operation.origin_boot == boot:
                 request = operation.origin_request
                 self._proposals.applied(request, result)
@@ -453,9 +453,8 @@ class WritePath:
         pauses_ns = self._batching.pauses_ns[: len(items)]
         # The other writes are delayed ones and retries, whose senders are not worth waiting for.
         frame.forward.pauses_nano.extend(pauses_ns + [WINDOW_NS_MAX] * (len(items) - len(pauses_ns)))
-        for request, operation in items:
-            frame.forward.requests.append(request)
-            frame.forward.operations.append(operation)
+        frame.forward.requests.extend([request for request, _ in items])
+        frame.forward.operations.extend([operation for _, operation in items])
         if self._send(leader, frame, False):
             return True
         self._proposals.not_sent([request for request, _ in items])

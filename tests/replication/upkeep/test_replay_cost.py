@@ -15,7 +15,7 @@ from appliance.replication.upkeep.replay_cost import OPERATION_US, REPLAY_US, re
 from appliance.state import Applied, StateMachine
 from appliance.state.operations import encode_columns, write_readings
 from raftberry.internal.v1.broker_pb2 import BrokerChange
-from raftberry.internal.v1.command_pb2 import ChangeBroker, Command, Operation
+from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
 from tests.replication.harness import Cluster, cluster, put
 
 
@@ -89,9 +89,7 @@ def test_each_kind_of_write_has_its_own_cost() -> None:
 def test_the_changes_of_the_broker_and_readings_under_alarms_count() -> None:
     def cost_us(change_count: int, *, has_alarms: bool) -> int:
         changes = ChangeBroker(changes=[BrokerChange(dequeue=1)] * change_count)
-        applied = Applied(
-            2, 1, command=Command(operations=[Operation(change_broker=changes)]), reading_count=500
-        )
+        applied = Applied(2, 1, operations=[Operation(change_broker=changes)], reading_count=500)
         return replay_cost_us(applied, b"", has_alarms=has_alarms)
 
     plain_us = cost_us(0, has_alarms=False)
