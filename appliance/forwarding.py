@@ -1,4 +1,4 @@
-"""What a node and the processes that forward its readings tell each other about a receiver."""
+"""The status of a receiver, as a node and the processes that forward its readings exchange it."""
 
 from __future__ import annotations
 

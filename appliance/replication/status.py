@@ -45,7 +45,7 @@ class Problem(Struct, frozen=True):
 
 
 class Obstacle(StrEnum):
-    """What keeps a member from getting a snapshot. Nodes and programs exchange the values."""
+    """The cause that keeps a member from getting a snapshot. Nodes and programs exchange the values."""
 
     RESTARTS = "restarts"
     WRITE_FAILED = "write_failed"
@@ -53,7 +53,7 @@ class Obstacle(StrEnum):
 
 
 class State(StrEnum):
-    """What a member does for the cluster now. Nodes and programs exchange the values."""
+    """The state of a member, as the asked node judges it. Nodes and programs exchange the values."""
 
     UP = "up"
     CATCHING_UP = "catching_up"

@@ -49,7 +49,7 @@ class _PartialFrame(NamedTuple):
 
 
 class _Report(NamedTuple):
-    """What a follower says of itself."""
+    """The report of a follower about itself."""
 
     late_index: int | None = None
     """Its applied index, while it has not applied what it had committed at the sample before."""

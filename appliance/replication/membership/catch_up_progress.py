@@ -163,7 +163,7 @@ class CatchUpProgress:
         """The index of the last snapshot that it was sent."""
 
         self.outrun_limit = ""
-        """What had no room for the log that the member needed after a snapshot."""
+        """The place that had no room for the log that the member needed after a snapshot."""
 
     def add(self, now_ns: int, index: int, partial_bytes: int, transfer: TransferProgress | None) -> None:
         """Record the member's applied index, the bytes of the frame after it, and its snapshot."""
