@@ -101,7 +101,7 @@ class Applied(Struct, frozen=True):
     """True if every operation wrote readings, so that the entry need not be searched for other kinds."""
 
     operations: Sequence[command_pb2.Operation] = ()
-    """Those of `command`. Each loop over the message itself would make their Python objects again."""
+    """The operations of `command`. Each loop over the message itself would make their Python objects again."""
 
 
 class SeriesLatest(Struct, frozen=True):

@@ -142,7 +142,7 @@ class Forwarding:
         self._is_catching_up = bool(backlog) or stored is None
         self.status = ForwardStatus()
         self.undelivered: Callable[[], Undelivered] = self._unsent.undelivered()
-        """What retention must keep. Any thread may call this, and read `status`."""
+        """Return the readings that retention must keep. Any thread may call this, and read `status`."""
 
         self._publish()
 

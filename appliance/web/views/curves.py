@@ -125,7 +125,7 @@ class CurvesAnswer(Struct):
 
 
 class _Asked(Struct, frozen=True):
-    """What a request wants of a series. `day_ms` is set only for a meter."""
+    """The request for the curve of one series. `day_ms` is set only for a meter."""
 
     name: Name
     kind: Kind

@@ -66,7 +66,7 @@ _FACTS: Final = np.dtype(
 """The facts of a name. `family` is a hash, which is odd for a family with ids."""
 
 _TRAITS: Final = np.dtype([("refs", np.int64, 2), ("is_kept", np.bool_), ("family", np.int64)])
-"""What no reading changes about a name: the refs of its numbers and of its text, and two of its facts."""
+"""The traits of a name that no reading changes: the refs of its numbers and of its text, and two of its facts."""
 
 
 class _Traits(Struct, frozen=True):

@@ -28,7 +28,7 @@ FIRST_NS: Final = 1_700_000_000 * 10**9
 TIMEOUT_S: Final = 300.0
 SMALL_LOG: Final = {"RAFTBERRY_WATCH__KEEP_BYTES": "256KiB"}
 FROM_THE_END: Final = ("--from", str((FIRST_NS + 90 * STEP_NS) // 10**9))
-"""As in a unit whose owner has once had the newest readings sent again."""
+"""The option of a unit whose owner has once had the newest readings sent again."""
 
 
 class Trial:
