@@ -1,4 +1,4 @@
-# For a tag like v0.7.0: the packages for amd64 and arm64, attached to the release and in a signed apt repository on
+# For a tag like v0.8.0: the packages for amd64 and arm64, attached to the release and in a signed apt repository on
 # GitHub Pages. packaging/README.md says what the repository's settings need.
 name: Release
 

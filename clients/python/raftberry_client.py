@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     import http.client
 
 __all__ = ["Writer"]
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 log = logging.getLogger("raftberry_client")
 
