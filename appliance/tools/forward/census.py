@@ -1,9 +1,9 @@
 """The last time and the number of readings of each series at one log index. It bridges a gap in the log.
 
-A gap arises only if no process ran until the log was trimmed, or if the cluster was restored. A listing counts all
-readings that were ever written to a series, also those that were overwritten or dropped. So the readings of a gap are
-either newer than their series' last time, or have raised the count up to that time. Only a series that was emptied
-counts from 0 again.
+A gap arises if the cluster was restored, or if the log was trimmed before a process had read it: none ran, or an import
+was quicker. A listing counts all readings that were ever written to a series, also those that were overwritten or
+dropped. So the readings of a gap are either newer than their series' last time, or have raised the count up to that
+time. Only a series that was emptied counts from 0 again.
 
 Invariant: a census is used only with a position that has reached its index.
 """
@@ -22,7 +22,10 @@ from appliance.tools.forward.backlog import SeriesKey, Span
 from appliance.tools.forward.source import Listing, Source
 
 OVERLAP_NS: Final = 24 * HOUR_NS
-"""How far before its last time a series is sent again. 0.7.0 has no counts, and does the same."""
+"""How far before its last time a series is sent again after a position of 0.7.0, which has no counts."""
+
+FUTURE_NS: Final = 24 * HOUR_NS
+"""A reading that is further ahead of the clock does not count as its series' last."""
 
 UNCOUNTED: Final = -1
 
@@ -58,7 +61,7 @@ def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
 
     def mark_of(key: SeriesKey) -> Mark:
         span = listing.series[key]
-        if span.last <= now_ns + OVERLAP_NS:
+        if span.last <= now_ns + FUTURE_NS:
             return Mark(span.last, span.size)
         # A reading of the far future must not make all later ones look late.
         last = _time_up_to(source, key, now_ns)
@@ -82,17 +85,19 @@ def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Call
         digest = _digest(key)
         if (mark := marks.get(digest)) is None:
             continue
-        if mark.size != UNCOUNTED:
-            keys = (*key[:2], False), (*key[:2], True)
-            twins = [(twin, listing.series[twin]) for twin in keys if twin in listing.series]
-            size = sum(_count_up_to(source, *twin, mark.last) for twin in twins)
-            was_emptied = size < mark.size or all(_was_emptied(source, *twin, mark.last) for twin in twins)
-            if not was_emptied:
-                doubtful.discard(digest)
-            if was_emptied or size > mark.size:
-                late_count += 1
-                continue
-        starts[key] = max(mark.last // HOUR_NS * HOUR_NS - OVERLAP_NS, TIME_MIN)
+        if mark.size == UNCOUNTED:
+            starts[key] = max(mark.last - OVERLAP_NS, TIME_MIN)
+            continue
+        keys = (*key[:2], False), (*key[:2], True)
+        twins = [(twin, listing.series[twin]) for twin in keys if twin in listing.series]
+        size = sum(_count_up_to(source, *twin, mark.last) for twin in twins)
+        was_emptied = size < mark.size or all(_was_emptied(source, *twin, mark.last) for twin in twins)
+        if not was_emptied:
+            doubtful.discard(digest)
+        if was_emptied or size > mark.size:
+            late_count += 1
+        else:
+            starts[key] = mark.last + 1
     return Gap(starts, late_count, doubtful)
 
 
@@ -145,7 +150,7 @@ def census_of_hours(content: bytes, now_ns: int) -> bytes:
     return b"".join(
         _MARK.pack(digest, max(hour * HOUR_NS, TIME_MIN), UNCOUNTED)
         for digest, hour in hours
-        if hour * HOUR_NS <= now_ns + OVERLAP_NS
+        if hour * HOUR_NS <= now_ns + FUTURE_NS
     )
 
 

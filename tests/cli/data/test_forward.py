@@ -65,7 +65,7 @@ def test_everything_is_sent_once_uncorrected_and_again_only_from_a_start_time(
     assert receiver.lines == {line("kitchen", "temperature", THEN + 200 * HOUR_NS): 1}
 
 
-def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(node, raftberry: Raftberry, receiver):
+def test_after_a_long_outage_newer_readings_are_sent_and_new_series_whole(node, raftberry: Raftberry, receiver):
     old = [THEN + number * HOUR_NS for number in range(100)]
     write(node, "kitchen", "temperature", *old)
     raftberry("forward", receiver.url, "--once")
@@ -80,9 +80,8 @@ def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(node, raft
     assert result.status == 0
     assert "does not reach back" in result.err
     sent = set(receiver.lines)
-    overlap = old[-25:]
     assert sent == {
-        *(line("kitchen", "temperature", time) for time in overlap + later),
+        *(line("kitchen", "temperature", time) for time in later),
         *(line("kitchen", "humidity", time) for time in old),
         *(line("attic", "temperature", time) for time in old),
     }
@@ -94,8 +93,8 @@ def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(node, raftbe
     receiver.lines.clear()
     node.status["cluster_id"] = "c2"
     write(node, "kitchen", "temperature", THEN + 1)
-    raftberry("forward", receiver.url, "--once")
-    assert set(receiver.lines) == {line("kitchen", "temperature", time) for time in (THEN, THEN + 1)}
+    assert "going on by time" in raftberry("forward", receiver.url, "--once").err
+    assert set(receiver.lines) == {line("kitchen", "temperature", THEN + 1)}
 
 
 @pytest.mark.parametrize("failures", [[0], [502], [504], [503, 503]])
@@ -158,7 +157,7 @@ def test_an_import_that_no_process_saw_in_the_log_is_found_by_its_count(node, ra
     node.run(node.node.trim_log)
     assert "sending 1 series again in full" in raftberry("forward", receiver.url, "--once").err
     assert line("a", "temperature", THEN + 1) in receiver.lines
-    assert sum("sensor=b" in one for one in receiver.lines) == 26
+    assert sum("sensor=b" in one for one in receiver.lines) == 1
 
 
 DESTINATIONS = [

@@ -220,6 +220,23 @@ def test_a_successor_reports_a_loss_although_the_open_span_has_grown_since_it_wa
     assert world.cluster.series[PUMP].keys() <= world.receiver.series()[PUMP].keys()
 
 
+def test_an_import_that_overtakes_the_forwarder_neither_repeats_nor_holds_other_series():
+    world = World()
+    history(world, PUMP, 1_000, age_ns=2_000 * SECOND)
+    world.start()
+    world.run(30)
+    world.receiver.is_down = True
+    write_for(world, 1)
+    history(world, DOOR, 500)
+    world.cluster.trimmed = len(world.cluster.log)
+    world.run(5)
+    assert any("does not reach back" in text for text in world.said)
+    assert world.forwarding.undelivered().series_ns[PUMP[:2]] > BEGIN_NS - 1_001 * SECOND
+    world.receiver.is_down = False
+    world.run(70)
+    assert (world.has_arrived(), world.receiver.repeated_count()) == (True, 0)
+
+
 def resume_after_a_gap(world):
     """Check that all readings of the store arrive, and return the number of doubtful series."""
     world.cluster.trimmed = len(world.cluster.log)
