@@ -479,21 +479,13 @@ class RetentionKeeper:
         if job.is_watched:
             self._watched.rest()
         self._release(job, [drop for drop in job.drops if not self._awaits_stretch(job, drop)])
-        if self._urgent.is_active:
-            self._drop_rolled_up(job)
-        elif job.drop_again:
-            # With one stretch for each search, a policy would never catch up with fast series.
-            self._queue_drops(job.drop_again)
-            # The next round must begin after this one's drops, or it would compare the same stretch.
-            self._propose_aged_drops()
         # While late readings keep coming, the same stretch would be computed without end.
         set_back = [name for name in job.again if job.stretch_readings and self._is_set_back(job, name)]
         self._to_roll_up += [name for name in job.again if name not in set_back]
         if self._urgent.is_active:
-            for name in set_back:
-                self._urgent.watch(name, TIME_MAX)
-        elif set_back:
-            self._roll_up = RollUpJob(set_back, job.limit_ns, job.retention_ns, phase=RollUpPhase.COMPARED)
+            self._continue_urgently(job, set_back)
+        else:
+            self._continue_routinely(job, set_back)
         if self._to_roll_up or self._postponed:
             self._search_keys = self._search_keys or iter(())
         self._job.wake()
@@ -513,13 +505,25 @@ class RetentionKeeper:
             return False
         return any(series.written_from < min(time, job.limit_ns) for _, time in series.roll_up.rolled_from)
 
-    def _drop_rolled_up(self, job: RollUpJob) -> None:
-        """Queue the drops that a finished round has made possible, which would otherwise wait for the next search."""
+    def _continue_urgently(self, job: RollUpJob, set_back: list[Name]) -> None:
+        """Queue every drop that a round has made possible. Retry the series set back later: space cannot wait."""
         # A series whose drop has joined the round had its turn. With a refused roll-up, it would return without end.
         left_out = {*job.again, *((drop.sensor, drop.metric) for drop in job.drops)}
         if job.stretch_readings:
             left_out -= {*job.again, *job.drop_again}
         self._queue_drops([name for name in job.drop_again + job.names if name not in left_out])
+        for name in set_back:
+            self._urgent.watch(name, TIME_MAX)
+
+    def _continue_routinely(self, job: RollUpJob, set_back: list[Name]) -> None:
+        """Go on with the drops that a round's limit has cut short, and give the series set back a round without one."""
+        if job.drop_again:
+            # With one stretch for each search, a policy would never catch up with fast series.
+            self._queue_drops(job.drop_again)
+            # The next round must begin after this one's drops, or it would compare the same stretch.
+            self._propose_aged_drops()
+        if set_back:
+            self._roll_up = RollUpJob(set_back, job.limit_ns, job.retention_ns, phase=RollUpPhase.COMPARED)
 
     def _queue_drops(self, names: list[Name]) -> None:
         state = self._node.state
