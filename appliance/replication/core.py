@@ -809,5 +809,5 @@ def _is_administration(applied: Applied) -> bool:
         operation.WhichOneof("kind") in _ROUTINE_OPERATIONS
         or operation.change_broker.epoch
         or is_progress(operation)
-        for operation in applied.command.operations
+        for operation in applied.operations
     )

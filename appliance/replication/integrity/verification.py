@@ -120,9 +120,9 @@ class Verification:
             self._job.wake_at(self._progress_sent_ns + PROGRESS_EVERY_NS, SLACK_NS)
 
     def applied(self, applied: Applied) -> None:
-        if applied.command is None or applied.has_only_writes or applied.index <= self._committed_at_start:
+        if applied.has_only_writes or applied.index <= self._committed_at_start:
             return
-        if any(operation.HasField("verify_state") for operation in applied.command.operations):
+        if any(operation.HasField("verify_state") for operation in applied.operations):
             self._begin(HashRun(applied.index, self._node.state, self._node.store.snapshot()))
             self._job.wake()
 

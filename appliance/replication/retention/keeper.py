@@ -433,9 +433,9 @@ class RetentionKeeper:
             self._job.wake()
         if self._reclaim.applied(applied):
             self._search_at_once()
-        if applied.index != self._work.proposed_index or self._roll_up is None or applied.command is None:
+        if applied.index != self._work.proposed_index or self._roll_up is None:
             return
-        for operation, result in zip(applied.command.operations, applied.results, strict=True):
+        for operation, result in zip(applied.operations, applied.results, strict=True):
             if operation.HasField("roll_up") and result.verdict is Verdict.REFUSED:
                 self._roll_up.give_up(operation.roll_up)
                 if self._is_mark_current(operation.roll_up):

@@ -58,10 +58,10 @@ class EagerReclaim:
 
     def applied(self, applied: Applied) -> bool:
         """Note an entry's changes of policies and its drops. Return whether it begins an eager reclaim."""
-        if applied.has_only_writes or applied.command is None:
+        if applied.has_only_writes:
             return False
         now_ns = self._node.clock.monotonic_ns()
-        kinds = {operation.WhichOneof("kind") for operation in applied.command.operations}
+        kinds = {operation.WhichOneof("kind") for operation in applied.operations}
         begins = not POLICY_CHANGES.isdisjoint(kinds) and self._is_space_short()
         if begins:
             self.begin()
