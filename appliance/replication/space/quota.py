@@ -63,7 +63,7 @@ class Quota(Struct, frozen=True, kw_only=True):
     """Whether store and journal use so much that the log is kept short and `drop_oldest` begins."""
 
 
-def evaluate_quota(measured: SpaceMeasurements, *, kept_bytes: int) -> Quota:
+def evaluate_quota(measured: SpaceMeasurements, *, kept_bytes: int, drop_at_bytes: int) -> Quota:
     """Choose the quota, and compare the used space with it.
 
     A disk or map that is too small for the store must not make the cluster refuse. With `drop_oldest` the quota is
@@ -80,7 +80,7 @@ def evaluate_quota(measured: SpaceMeasurements, *, kept_bytes: int) -> Quota:
     return Quota(
         size_bytes=size_bytes,
         write_limit_bytes=WRITE_LIMIT_PERCENT * size_bytes // 100,
-        drop_limit_bytes=drop_limit_bytes(options, min(allowed)),
+        drop_limit_bytes=drop_at_bytes,
         is_full=100 * used_bytes >= WRITE_LIMIT_PERCENT * size_bytes,
         is_tight=100 * used_bytes >= DROP_AT_PERCENT * size_bytes,
     )

@@ -81,12 +81,13 @@ class SpaceState(Struct, frozen=True, kw_only=True):
 
 def evaluate_space(measured: SpaceMeasurements) -> SpaceState:
     options, store_bytes, drops_oldest = measured.options, measured.store_bytes, measured.drops_oldest
-    full_bytes = _full_store_bytes(measured)
+    drop_at_bytes = drop_limit_bytes(options, min(allowed_quotas_bytes(measured)))
+    full_bytes = _full_store_bytes(measured, by_quota=drop_at_bytes)
     # Until the disk is observed, nothing is known to fit.
     fitting_bytes = 0 if measured.free_bytes is None else min(store_bytes, full_bytes)
     kept_bytes = max(measured.kept_bytes, fitting_bytes)
     high_watermark_bytes = max(full_bytes, kept_bytes)
-    quota = evaluate_quota(measured, kept_bytes=kept_bytes)
+    quota = evaluate_quota(measured, kept_bytes=kept_bytes, drop_at_bytes=drop_at_bytes)
     disk = evaluate_disk(measured, high_watermark_bytes=high_watermark_bytes)
     log = evaluate_log_limits(measured, quota, disk)
     # Below the floor no drop helps, so what the other nodes accept meanwhile is kept, also when space returns.
@@ -119,9 +120,8 @@ def evaluate_space(measured: SpaceMeasurements) -> SpaceState:
     )
 
 
-def _full_store_bytes(measured: SpaceMeasurements) -> int:
+def _full_store_bytes(measured: SpaceMeasurements, *, by_quota: int) -> int:
     """Return the store size at which `drop_oldest` begins: by the quota or by the disk, whichever is lower."""
-    by_quota = drop_limit_bytes(measured.options, min(allowed_quotas_bytes(measured)))
     if (by_disk := measured.disk_limit_bytes) is None:
         return by_quota
     return min(by_quota, max(by_disk, measured.options.disk_free_bytes_min // KEPT_MIN_PART))
