@@ -40,7 +40,7 @@ from appliance.state.keys import ELAPSED_MAX
 from appliance.state.log_times import LogTimes, Now
 from appliance.state.operations import decode_command
 from appliance.state.producers import check_sequence
-from appliance.state.reading_writes import ReadingWrites, Writer
+from appliance.state.reading_writes import MERGING_KINDS, ReadingWrites, Writer
 from appliance.state.reads import StateReads
 from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationResult, StateOptions
 from appliance.state.retention.clock import RetentionClock, RunningTime
@@ -65,9 +65,6 @@ _TOO_NEW: Final = (
     "log entry {index} needs a later version of Raftberry: this node stops, nothing is lost; install the version that "
     "the other nodes run"
 )
-
-_DEFERRING_KINDS: Final = ("write_batch", "write_one")
-"""The operations that may leave readings pending, and that flush them if they have to."""
 
 DUE_MAX: Final = 1_000
 """The most keys in one ExpireKeys. It bounds the time for which applying it blocks the event loop."""
@@ -194,6 +191,7 @@ class StateMachine(StateReads):
             self._writes.reading_count,
             has_only_writes,
             operations,
+            self._writes.merged_count,
         )
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Applied:
@@ -385,7 +383,7 @@ class StateMachine(StateReads):
     def _apply_operation(self, operation: command_pb2.Operation, plain: OperationResult) -> OperationResult:
         try:
             kind = operation.WhichOneof("kind")
-            if kind not in _DEFERRING_KINDS:
+            if kind not in MERGING_KINDS:
                 self._writes.flush(self._now)
             write = self._writers.get(kind)
             if write is not None:

@@ -51,6 +51,9 @@ from raftberry.internal.v1 import command_pb2
 Writer = Callable[[command_pb2.Operation, OperationResult, Now], OperationResult]
 """Applies one kind of write. Its second argument is the result to return if the write took effect."""
 
+MERGING_KINDS: Final = ("write_batch", "write_one")
+"""The operations that may leave readings pending, and that flush them if they have to."""
+
 _VALUE: Final = struct.Struct("<Q")
 _INT64: Final = struct.Struct("<q")
 _IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
@@ -69,8 +72,13 @@ class ReadingWrites:
         self._is_lone = False
 
     def begin_entry(self, operation_count: int) -> None:
-        self.reading_count = 0
+        self.reading_count = self._small.merged_count = 0
         self._is_lone = operation_count == 1
+
+    @property
+    def merged_count(self) -> int:
+        """The writes since `begin_entry` that were stored wholly as part of a merged batch."""
+        return self._small.merged_count
 
     def flush(self, now: Now) -> None:
         """Store the pending small writes."""

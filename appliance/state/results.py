@@ -103,6 +103,9 @@ class Applied(Struct, frozen=True):
     operations: Sequence[command_pb2.Operation] = ()
     """The operations of `command`. Each loop over the message itself would make their Python objects again."""
 
+    merged_count: int = 0
+    """The writes among them that were stored wholly as part of a merged batch (small_writes.py)."""
+
 
 class SeriesLatest(Struct, frozen=True):
     """The newest reading of a series, unless its timestamp is abandoned. Of equal times, the one written later."""

@@ -58,6 +58,9 @@ class SmallWrites:
         self._pending_bytes = 0
         """The size of one column of all pending writes."""
 
+        self.merged_count = 0
+        """The writes that had only steady readings, and so took no work of their own, since it was set to 0."""
+
         self._known: BoundedCache[tuple[bytes, int], tuple[bytes, SeriesKey]] = BoundedCache(KNOWN_BYTES_MAX)
         """The rows and the first key, by a batch's encoded series and their number."""
 
@@ -121,6 +124,7 @@ class SmallWrites:
         row_parts, time_parts, value_parts, _ = zip(*writes, strict=True)
         rows, times, bits = (_column(b"".join(parts)) for parts in (row_parts, time_parts, value_parts))
         is_steady = self._steady(RowReadings(rows, times, bits), now)
+        self.merged_count += len(writes)
         if np.count_nonzero(is_steady) == len(rows):
             self._append_steady(RowReadings(rows, times, bits), now)
             return
@@ -135,6 +139,7 @@ class SmallWrites:
         owners = np.arange(len(writes)).repeat(counts)
         others = zip(*(column[~is_steady].tolist() for column in (owners, rows, times, bits)), strict=True)
         for owner, own in groupby(others, itemgetter(0)):
+            self.merged_count -= 1
             readings = [reading[1:] for reading in own]
             if self._is_one_by_one(counts[owner]):
                 self.store_each(readings, now)

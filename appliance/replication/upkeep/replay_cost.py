@@ -11,6 +11,7 @@ from typing import Final
 from appliance.limits import DEFAULT_CHECKPOINT_BYTES, KIB
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
+from appliance.state.reading_writes import MERGING_KINDS
 
 REPLAY_US: Final = 600_000
 """The cost of the entries after the last checkpoint at which the next one is usually due."""
@@ -39,6 +40,12 @@ OPERATION_US: Final = {
 OTHER_OPERATION_US: Final = 200
 """For each operation that the table lacks. These are rare, so a high guess costs few checkpoints."""
 
+MERGED_WRITE_US: Final = 5
+"""For a write that is merged with others of its entry, in place of its cost in the table and of ALARMS_US."""
+
+MERGE_WRITES: Final = 3
+"""The merged writes of an entry that count in full, because the merge itself costs as much."""
+
 BROKER_CHANGE_US: Final = 10
 NAMED_SERIES_US: Final = 10
 """For each series of a `write`, which a cluster with older nodes uses."""
@@ -62,10 +69,16 @@ def replay_limit_us(checkpoint_bytes: int, rewritten_bytes: int) -> int:
 
 def replay_cost_us(applied: Applied, entry: bytes, *, has_alarms: bool) -> int:
     cost_us = ENTRY_US + KIB_US * command_bytes(entry) // KIB
+    cheap_count = max(applied.merged_count - MERGE_WRITES, 0)
     if has_alarms:
-        cost_us += ALARMS_US * len(applied.results) + ALARMS_READING_NS * applied.reading_count // 1_000
+        cost_us += ALARMS_US * (len(applied.results) - cheap_count)
+        cost_us += ALARMS_READING_NS * applied.reading_count // 1_000
     for operation in applied.operations:
         kind = operation.WhichOneof("kind")
+        if cheap_count and kind in MERGING_KINDS:
+            cheap_count -= 1
+            cost_us += MERGED_WRITE_US
+            continue
         cost_us += OPERATION_US.get(kind, OTHER_OPERATION_US)
         if kind == "change_broker":
             cost_us += BROKER_CHANGE_US * len(operation.change_broker.changes)

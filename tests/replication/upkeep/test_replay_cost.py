@@ -13,10 +13,13 @@ from appliance.replication.options import NodeOptions
 from appliance.replication.upkeep import checkpoints, replay_cost
 from appliance.replication.upkeep.replay_cost import OPERATION_US, REPLAY_US, replay_cost_us
 from appliance.state import Applied, StateMachine
+from appliance.state.alarms.rules import Rule
 from appliance.state.operations import encode_columns, write_readings
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
 from tests.replication.harness import Cluster, cluster, put
+from tests.state.test_small_writes import HIGH, SENSORS, fleet, message
 
 
 def write(made: Cluster, count: int) -> None:
@@ -95,6 +98,24 @@ def test_the_changes_of_the_broker_and_readings_under_alarms_count() -> None:
     plain_us = cost_us(0, has_alarms=False)
     assert cost_us(100, has_alarms=False) > 5 * plain_us
     assert cost_us(0, has_alarms=True) > 5 * plain_us
+
+
+def cost_of_each_message_us(count: int, rule: Rule | None, *, is_late: bool = False) -> int:
+    """Return the share of one message in the estimate for an entry of `count`."""
+    home = fleet(*filter(None, [rule]))
+    messages = [
+        message(home, SENSORS[number % len(SENSORS)], 2 + number // len(SENSORS)) for number in range(count)
+    ]
+    applied = home.commit(*messages, elapsed_ns=DAY_NS if is_late else SECOND_NS)
+    return (replay_cost_us(applied, b"", has_alarms=rule is not None) - replay_cost.ENTRY_US) // count
+
+
+@pytest.mark.parametrize("rule", [None, HIGH], ids=["without alarms", "with alarms"])
+def test_only_writes_that_were_merged_cost_less_than_a_lone_one(rule: Rule | None) -> None:
+    lone_us = cost_of_each_message_us(1, rule)
+    assert cost_of_each_message_us(3, rule) == lone_us
+    assert cost_of_each_message_us(40, rule) < lone_us // 4
+    assert cost_of_each_message_us(40, rule, is_late=True) == lone_us
 
 
 @pytest.mark.slow
