@@ -1,10 +1,14 @@
-"""Compares nodes as leaders by one measure: how long each delays work (H56; replication/upkeep/work_delay.py)."""
+"""Compares nodes as leaders by one measure: how long each delays work (H56; replication/upkeep/work_delay.py).
+
+Such a comparison can mislead, so a node gives way only a few times in an hour.
+"""
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Final
 
-from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS
 
 FELT_DELAY_NS: Final = 500 * MILLISECOND_NS
 """The delay from which a node is slow. A healthy SD card stays far below it, and so does not yield to an SSD."""
@@ -15,7 +19,28 @@ GAIN: Final = 4
 UNFIT_MS: Final = 2**32 - 1
 """The largest delay that a frame can state. A node that has given way for its link states it, so none prefers it."""
 
+HANDOVERS_PER_HOUR_MAX: Final = 3
+"""A load that follows the leader, such as its clients' queries, makes each leader look worse than its followers."""
+
 
 def is_far_quicker(delay_ns: int, *, than_ns: int) -> bool:
     """Return whether a node with `delay_ns` should lead in place of one with `than_ns`."""
     return than_ns >= FELT_DELAY_NS and GAIN * delay_ns <= than_ns
+
+
+class HandoverLimit:
+    """The handovers of a node for one kind of reason. All attempts of a term are one, at the time of the first."""
+
+    def __init__(self) -> None:
+        self._times_ns: deque[int] = deque(maxlen=HANDOVERS_PER_HOUR_MAX)
+        self._term = 0
+
+    def note_attempt(self, term: int, now_ns: int) -> None:
+        if term != self._term:
+            self._term = term
+            self._times_ns.append(now_ns)
+
+    def allows(self, term: int, now_ns: int) -> bool:
+        if term == self._term or len(self._times_ns) < HANDOVERS_PER_HOUR_MAX:
+            return True
+        return now_ns - self._times_ns[0] >= HOUR_NS

@@ -7,19 +7,18 @@ majority far more than the leader delivers, and could not do so with the leader 
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct, field
 
 from appliance.consensus.election import Election
+from appliance.consensus.fitness import HandoverLimit
 from appliance.consensus.link_trial import TRIAL_NS
 from appliance.consensus.progress import LinkUse
 from appliance.consensus.replica import Replica, Send
 from appliance.limits import KIB, MIB, SNAPSHOT_CHUNK_BYTES
 from appliance.model import MemberId
-from appliance.times.nanoseconds import HOUR_NS
 from raftberry.internal.v1 import peer_pb2
 
 PERIOD_NS_MIN: Final = 2 * TRIAL_NS
@@ -34,9 +33,6 @@ GOAL_BYTES_MIN: Final = 256 * KIB
 
 GOAL_BYTES_MAX: Final = 8 * MIB
 """The largest trial. A leader that delivers more than its 2 MiB/s is limited by CPU and disks, like any other."""
-
-HANDOVERS_PER_HOUR_MAX: Final = 3
-"""A load that follows the leader, such as its clients' queries, makes each leader look worse than its followers."""
 
 
 class _Passed(Struct, frozen=True):
@@ -70,8 +66,7 @@ class SlowLink:
         self._period = _Period()
         self._sampled_ns = 0
         self._trial_count = 0
-        self._handovers_ns: deque[int] = deque(maxlen=HANDOVERS_PER_HOUR_MAX)
-        self._handover_term = 0
+        self._limit = HandoverLimit()
 
     def sample(self, overdue: Iterable[MemberId]) -> None:
         """Note the followers whose echo on the live lane is overdue. Call it as the leader, once per heartbeat.
@@ -156,10 +151,7 @@ class SlowLink:
         ]
 
     def _may_hand_over(self) -> bool:
-        if self._handover_term == self._replica.log.term:
-            return True
-        times_ns = self._handovers_ns
-        return len(times_ns) < HANDOVERS_PER_HOUR_MAX or self._replica.now_ns() - times_ns[0] >= HOUR_NS
+        return self._limit.allows(self._replica.log.term, self._replica.now_ns())
 
     def _decide(self, passed: _Passed) -> None:
         """Hand over, unless the follower has found this node's link quick too. It was late for another reason then."""
@@ -186,13 +178,7 @@ class SlowLink:
         if successor in replica.others and self._send_bulk(successor, frame):
             replica.record("asked_to_take_over", replica.log.last_index, successor, reason="slow_link")
             period.next_request_ns = replica.now_ns() + replica.options.leader_fallback_ns
-            self._count_handover()
+            self._limit.note_attempt(replica.log.term, replica.now_ns())
             self._election.abstain()
         if not period.successors:
             self._begin_period(PERIOD_NS_MIN)
-
-    def _count_handover(self) -> None:
-        """Count one handover for this term, however many requests it takes."""
-        if self._handover_term != self._replica.log.term:
-            self._handover_term = self._replica.log.term
-            self._handovers_ns.append(self._replica.now_ns())

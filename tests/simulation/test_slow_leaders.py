@@ -2,8 +2,8 @@
 
 import pytest
 
+from appliance.consensus.fitness import HANDOVERS_PER_HOUR_MAX
 from appliance.consensus.progress import Progress
-from appliance.consensus.slow_link import HANDOVERS_PER_HOUR_MAX
 from appliance.node.status.leader_problems import slow_disk_problem, slow_leader_problem
 from appliance.replication.membership.handover import Handover
 from raftberry.internal.v1.peer_pb2 import AppendEntriesReply, HeartbeatReply

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from appliance import features
-from appliance.consensus import slow_link
+from appliance.consensus.fitness import HANDOVERS_PER_HOUR_MAX
 from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.slow_link import SlowLink
 from appliance.model import MemberId
@@ -203,11 +203,11 @@ def test_the_last_frames_of_a_leader_that_has_stepped_down_delay_no_election() -
 def test_a_node_gives_way_only_a_few_times_in_an_hour() -> None:
     with led_stage() as s:
         first = s.nodes[0]
-        for number in range(slow_link.HANDOVERS_PER_HOUR_MAX + 1):
+        for number in range(HANDOVERS_PER_HOUR_MAX + 1):
             s.links.uplinks.sending_rates[first.station] = 200_000
             append_large(s, 200_000)
             s.wait(8_000)
-            assert (leader_of(s.world) is first) == (number == slow_link.HANDOVERS_PER_HOUR_MAX)
+            assert (leader_of(s.world) is first) == (number == HANDOVERS_PER_HOUR_MAX)
             s.links.uplinks.lift_limits()
             s.wait(1_000)
             s.hand_over(leader_of(s.world), first)

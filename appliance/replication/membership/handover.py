@@ -5,13 +5,11 @@ Invariant: during a transfer nothing new is proposed or forwarded. Loop thread o
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from appliance.consensus.fitness import FELT_DELAY_NS, UNFIT_MS, is_far_quicker
-from appliance.consensus.slow_link import HANDOVERS_PER_HOUR_MAX
+from appliance.consensus.fitness import FELT_DELAY_NS, UNFIT_MS, HandoverLimit, is_far_quicker
 from appliance.errors import ConditionFailed, NoLeader, NotApplied
 from appliance.model import MemberId
 from appliance.replication.parts import NodeParts
@@ -19,7 +17,7 @@ from appliance.replication.scheduler import Event
 from appliance.replication.space.texts import refusal_text
 from appliance.replication.upkeep.housekeeping import Housekeeping
 from appliance.replication.upkeep.work_delay import Cause, WorkDelay
-from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS, SECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
 WATCH_EVERY_NS: Final = SECOND_NS
@@ -54,9 +52,7 @@ class Handover:
         self._slow_since_ns: int | None = None
         self._unfit_since_ns: int | None = None
         self._retry_ns = 0
-        self._handovers: deque[tuple[int, int]] = deque(maxlen=HANDOVERS_PER_HOUR_MAX)
-        """The latest terms in which this node has tried to hand over for its delay, and when it last did in each."""
-
+        self._limit = HandoverLimit()
         self._job = node.scheduler.add(self._hand_over_if_unfit, on=(Event.LEADERSHIP, Event.SPACE))
 
     # a leader that is slow or full -----------------------------------------------------------------------
@@ -116,10 +112,7 @@ class Handover:
 
     def has_handed_over_often(self) -> bool:
         """Return whether this hour's handovers are used up. A load that follows the leader makes each look slow."""
-        node = self._node
-        if len(self._handovers) < HANDOVERS_PER_HOUR_MAX or self._handovers[-1][0] == node.engine.term:
-            return False
-        return node.clock.monotonic_ns() - self._handovers[0][1] < HOUR_NS
+        return not self._limit.allows(self._node.engine.term, self._node.clock.monotonic_ns())
 
     def _attempt(self, successors: list[MemberId], reason: str, unfit_ns: int) -> None:
         """Begin an attempt if one is due, or go on with the running one."""
@@ -134,9 +127,7 @@ class Handover:
         # The pause grows, because each attempt holds writes, and adds to the node's log.
         self._retry_ns = now_ns + max(node.consensus_options.leader_fallback_ns, unfit_ns // 4)
         if isinstance(reason, Cause):
-            if self._handovers and self._handovers[-1][0] == node.engine.term:
-                self._handovers.pop()
-            self._handovers.append((node.engine.term, now_ns))
+            self._limit.note_attempt(node.engine.term, now_ns)
         follower = self._hold_for(self._next_in_turn(successors))
         stalled_ns = self._delay.store_ns() if reason is Cause.STORE else 0
         with suppress(ConditionFailed):
@@ -234,7 +225,7 @@ class Handover:
 
     def _answering_followers(self) -> list[MemberId]:
         """Return the other voters that answer, the best successor first."""
-        return sorted(filter(self._answers, self._node.engine.transfer_candidates()), key=self._rank)
+        return sorted(filter(self._was_just_heard, self._node.engine.transfer_candidates()), key=self._rank)
 
     def _rank(self, follower: MemberId) -> tuple[bool, int, int, int]:
         """Rank by having caught up, by a delay that users would feel, by the length of the log, then by any delay."""
@@ -245,10 +236,11 @@ class Handover:
         is_behind = not self._has_caught_up(follower)
         return is_behind, max(delay_ns, FELT_DELAY_NS), -engine.match_index(follower), delay_ns
 
-    def _answers(self, member: MemberId) -> bool:
+    def _was_just_heard(self, member: MemberId) -> bool:
         """Return whether a frame of the member has arrived within an election timeout.
 
-        One that is stopped or without power stays connected for a while.
+        One that is stopped or without power stays connected for a while. `CatchUp.answers` waits far longer, so that
+        the status does not flap, but an attempt with a dead follower holds all writes.
         """
         heard_ns = self._node.heard_ns.get(member)
         within_ns = self._node.consensus_options.election_timeout_min_ns
