@@ -345,6 +345,7 @@ class Lifecycle:
                 "this cluster was founded by --initial-members and has no CA: nothing was changed; found it anew: "
                 "start one node alone, and let the others join"
             )
+        warning = self.serving.trust.opening_warning(sorted(self.parts.core.state.access.tokens))
         known = keyring.advertised_host
         is_dead = not host and await is_advertised_dead(self.config, keyring, own_addresses())
         if known and host in ("", known) and not is_dead:
@@ -357,7 +358,7 @@ class Lifecycle:
             f"it was known as {known}, which this machine does not have, and which does not answer. If that address "
             f"is forwarded to it all the same, type `sudo raftberry invite --host {shell_word(known)}`"
         )
-        return found, False, remark if is_dead else ""
+        return found, False, "\n".join(filter(None, (remark if is_dead else "", warning)))
 
     async def confirm_move(self) -> str:
         """Record the owner's confirmation that this SD card has moved to a new board. Return what happens next."""

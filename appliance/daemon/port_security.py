@@ -77,6 +77,29 @@ class Trust:
             else NO_FINGERPRINT
         )
 
+    def opening_warning(self, token_names: Sequence[str]) -> str:
+        """Return what becomes of these tokens when the node begins to encrypt, or "" if nothing does.
+
+        A token that was made without encryption lacks the CA's fingerprint, so its clients go on sending plain text.
+        """
+        if self.is_secured or not token_names:
+            return ""
+        names = ", ".join(token_names)
+        remedy = (
+            "a new token (`sudo raftberry token revoke NAME`, then `token create`), or let it use TLS with the "
+            "certificate of `sudo raftberry token ca`"
+        )
+        if self.keyring.authority and not self.keyring.authority.is_of(self._cluster_id):
+            # The CA has served an earlier cluster, and a token's stored hash does not show its fingerprint.
+            return (
+                f"these tokens go on working if they were made while the cluster was encrypted: {names}. "
+                f"A program with another one needs TLS now: give it {remedy}"
+            )
+        return (
+            f"warning: programs with these tokens connect without encryption, and are refused from now on: {names}. "
+            f"Give each {remedy}"
+        )
+
     @property
     def devices_address(self) -> str:
         """The address where boards write without encryption. Empty if that port is closed."""

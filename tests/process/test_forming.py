@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from appliance.daemon.joining import JOIN_FILE
 from appliance.model import Member, MemberId
 from appliance.node.access.tokens import SECRET_BYTES, format_invite, parse_invite
-from appliance.security.keyring import SECURITY_DIRECTORY
+from appliance.security.keyring import OPEN_FILE, SECURITY_DIRECTORY
 from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity
 from raftberry.v1 import cluster_pb2
 from tests.process.support.client import values_of
@@ -69,6 +69,22 @@ def test_three_machines_form_a_cluster_and_a_used_invite_is_refused(start_cluste
     third.kill()
     third.start()
     third.wait_voters(3)
+
+
+def test_an_invite_does_not_call_tokens_refused_that_may_know_the_kept_ca(start_cluster, tmp_path) -> None:
+    (first,), file = start_cluster(size=1, secured=True), str(tmp_path / "saved.backup")
+    first.invite()
+    first.token("pump", "--write", "pump")
+    first.command("backup", file)
+    first.terminate()
+    # As on a new SD card, to which the owner has copied only the CA.
+    (first.data / SECURITY_DIRECTORY / OPEN_FILE).unlink()
+    raftberry("restore", file, "--replace", "--keep-ca", "--data", str(first.data), "--name", first.name)
+    first.serve()
+    assert not first.wait_status().secured
+    said = first.command("invite", "--host", "127.0.0.1").stderr
+    assert "refused from now on" not in said
+    assert "go on working if they were made while the cluster was encrypted: pump." in said
 
 
 def test_the_first_invite_names_old_tokens_and_one_for_a_new_host_awaits_its_certificate(

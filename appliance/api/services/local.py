@@ -69,16 +69,7 @@ class LocalService(Service):
         self._node = node
 
     async def Open(self, request: local_pb2.OpenRequest, context: Context) -> local_pb2.OpenResponse:
-        was_secured = self._node.status().secured
         host, was_open, remark = await self._control.open_to_network(request.host)
-        if not was_open and not was_secured and (names := sorted(self._node.state.access.tokens)):
-            # Such a token lacks the CA's fingerprint, so its clients go on sending plain text.
-            warning = (
-                f"warning: programs with these tokens connect without encryption, and are refused from now on: "
-                f"{', '.join(names)}. Give each a new token (`sudo raftberry token revoke NAME`, then `token create`), "
-                "or let it use TLS with the certificate of `sudo raftberry token ca`"
-            )
-            remark = f"{remark}\n{warning}".lstrip()
         return local_pb2.OpenResponse(host=host, was_open=was_open, remark=remark)
 
     async def StartJoin(
