@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from appliance.alarms.wording import Wordings
 from appliance.names.globs import is_pattern
-from appliance.names.roll_ups import STDDEV_ENDING, rolled_from
+from appliance.names.roll_ups import STDDEV_ENDING, Width, rolled_from
 from appliance.state import StateMachine
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.table import AlarmTable
@@ -22,6 +22,7 @@ from appliance.times.text import duration_text
 from appliance.tsdb.corrections import SeriesCorrections, stretch_at
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
+from appliance.tsdb.series.row import Series
 from appliance.util.quoting import quoted
 
 STALE_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
@@ -58,13 +59,27 @@ def _ended_roll_up(state: StateMachine, rule: Rule, names: Names) -> str:
     policies = state.retention.policies
     metric, width = policies.rolled_from(names[1])
     source = state.find_series(names[0], metric) if width else None
-    # A roll-up whose series was never rolled up here is written by somebody else, such as another cluster.
-    if source is None or source.roll_up is None or watched_widths(rule, source.names, policies.find(*names)):
+    if width is None or source is None or watched_widths(rule, source.names, policies.find(*names)):
+        return ""
+    if _is_rolled_up_elsewhere(state, names, source, width):
         return ""
     return (
         f"cannot ring for {'/'.join(names)}, because no policy makes that roll-up any more; add it to the policy of "
         f"{source.name}, or set the alarm on another series"
     )
+
+
+def _is_rolled_up_elsewhere(state: StateMachine, names: Names, source: Series, width: Width) -> bool:
+    """Return whether somebody else, such as another cluster that forwards, writes the roll-up `names`."""
+    if source.roll_up is None:
+        return True
+    # Only lines leave origins. They may have been imported once, so their windows must also keep up.
+    rolled = state.find_series(*names)
+    if rolled is None or not rolled.packed_origins:
+        return False
+    windows = state.retention.policies.zones.windows_of(width)
+    overdue_before = max(min(source.last_time, state.times.last_ns) - STALE_AFTER_NS, 0)
+    return rolled.last_time >= windows.begin_of(windows.begin_of(overdue_before) - 1)
 
 
 def unmade_roll_up(state: StateMachine, rule: Rule) -> str:
