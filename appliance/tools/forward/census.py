@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 from appliance.times.nanoseconds import HOUR_NS, TIME_MIN
 from appliance.tools.forward.backlog import SeriesKey, Span
 from appliance.tools.forward.source import Listing, Source
+from appliance.tools.forward.span_counts import count_spans
 
 OVERLAP_NS: Final = 24 * HOUR_NS
 """How far before its last time a series is sent again after a position of 0.7.0, which has no counts."""
@@ -65,7 +66,7 @@ def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
             return Mark(span.last, span.size)
         # A reading of the far future must not make all later ones look late.
         last = _time_up_to(source, key, now_ns)
-        return Mark(last, _count_up_to(source, key, span, last))
+        return Mark(last, span.size - source.count(key, last + 1, span.last))
 
     census = bytearray()
     for digest, keys in groupby(sorted(listing.series, key=_digest), _digest):
@@ -77,23 +78,23 @@ def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
 def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Callable[[], None]) -> Gap:
     """Find what may have arrived since a census. A series is sent whole unless it has only got newer readings."""
     marks = {digest: Mark(last, size) for digest, last, size in _MARK.iter_unpack(census)}
+    known = {key: mark for key in listing.series if (mark := marks.get(_digest(key)))}
+    counted = {key: mark for key, mark in known.items() if mark.size != UNCOUNTED}
+    newer_counts = count_spans(source, _newer_spans(listing, counted), check_duty)
+    emptied = _emptied(source, listing, counted, check_duty)
     starts = dict.fromkeys(listing.series, TIME_MIN)
     late_count = 0
     doubtful = set(marks)
-    for key in listing.series:
-        check_duty()
-        digest = _digest(key)
-        if (mark := marks.get(digest)) is None:
-            continue
+    for key, mark in known.items():
         if mark.size == UNCOUNTED:
             starts[key] = max(mark.last - OVERLAP_NS, TIME_MIN)
             continue
-        keys = (*key[:2], False), (*key[:2], True)
-        twins = [(twin, listing.series[twin]) for twin in keys if twin in listing.series]
-        size = sum(_count_up_to(source, *twin, mark.last) for twin in twins)
-        was_emptied = size < mark.size or all(_was_emptied(source, *twin, mark.last) for twin in twins)
+        twins = _twins(listing, key)
+        # The listing counts NaN, and a query may not. Counting the newer readings errs on the side of sending.
+        size = sum(listing.series[twin].size - newer_counts[twin] for twin in twins)
+        was_emptied = size < mark.size or emptied.issuperset(twins)
         if not was_emptied:
-            doubtful.discard(digest)
+            doubtful.discard(_digest(key))
         if was_emptied or size > mark.size:
             late_count += 1
         else:
@@ -106,12 +107,9 @@ def count_doubtful(source: Source, listing: Listing, gap: Gap, check_duty: Calla
 
     A series that is sent whole is among them if it has ever lost a reading, which may be one of the gap.
     """
-    doubtful = set(gap.doubtful)
-    for key, span in listing.series.items():
-        check_duty()
-        if gap.starts[key] == TIME_MIN and source.count(key, span.first, span.last) < span.size:
-            doubtful.add(_digest(key))
-    return len(doubtful)
+    whole = {key: span for key, span in listing.series.items() if gap.starts[key] == TIME_MIN}
+    counts = count_spans(source, whole.items(), check_duty)
+    return len(gap.doubtful | {_digest(key) for key, span in whole.items() if counts[key] < span.size})
 
 
 def last_time(census: bytes, key: SeriesKey) -> int:
@@ -159,16 +157,30 @@ def _time_up_to(source: Source, key: SeriesKey, last: int) -> int:
     return max((readings.time_unix_nano[0] for readings in source.newest(key, last)), default=TIME_MIN)
 
 
-def _was_emptied(source: Source, key: SeriesKey, stored: Span, last: int) -> bool:
-    """Return whether a series lacks its reading at `last`, although it has older ones."""
-    return stored.first <= last != stored.last and _time_up_to(source, key, last) != last
+def _twins(listing: Listing, key: SeriesKey) -> list[SeriesKey]:
+    """Return the series that share a mark: the numbers and the text of one name."""
+    return [twin for twin in ((*key[:2], False), (*key[:2], True)) if twin in listing.series]
 
 
-def _count_up_to(source: Source, key: SeriesKey, stored: Span, last: int) -> int:
-    if stored.last <= last:
-        return stored.size
-    # The listing counts NaN, and a query does not. Counting the newer readings errs on the side of sending.
-    return stored.size - source.count(key, last + 1, stored.last)
+def _newer_spans(listing: Listing, marks: Mapping[SeriesKey, Mark]) -> Iterator[tuple[SeriesKey, Span]]:
+    """Yield the span of each series after its mark, with the number of readings that were written since."""
+    for key, mark in marks.items():
+        stored = listing.series[key]
+        if stored.last > mark.last:
+            written = sum(listing.series[twin].size for twin in _twins(listing, key)) - mark.size
+            yield key, Span(mark.last + 1, stored.last, written if written > 0 else stored.size)
+
+
+def _emptied(
+    source: Source, listing: Listing, marks: Mapping[SeriesKey, Mark], check_duty: Callable[[], None]
+) -> set[SeriesKey]:
+    """Return the series that lack the reading at their mark, although they have older ones."""
+    expected = {
+        key: Span(mark.last, mark.last, 1)
+        for key, mark in marks.items()
+        if listing.series[key].first <= mark.last != listing.series[key].last
+    }
+    return expected.keys() - count_spans(source, expected.items(), check_duty).keys()
 
 
 def _digest(key: SeriesKey) -> int:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
 from appliance.tools.forward.census import bridge_gap, count_doubtful
 from appliance.tools.forward.position import Position
 from appliance.tools.forward.source import Listing, Source
+from appliance.tools.forward.span_counts import COUNTED_MIN
 from appliance.util.plural import counted
-
-COUNTED_MIN: Final = 1_000
-"""A part of a series with fewer readings is not counted at once, since that would cost more than to send it."""
 
 
 class Resumption:

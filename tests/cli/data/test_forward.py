@@ -65,7 +65,9 @@ def test_everything_is_sent_once_uncorrected_and_again_only_from_a_start_time(
     assert receiver.lines == {line("kitchen", "temperature", THEN + 200 * HOUR_NS): 1}
 
 
-def test_after_a_long_outage_newer_readings_are_sent_and_new_series_whole(node, raftberry: Raftberry, receiver):
+def test_after_a_long_outage_newer_readings_are_sent_and_new_series_whole(
+    node, raftberry: Raftberry, receiver
+):
     old = [THEN + number * HOUR_NS for number in range(100)]
     write(node, "kitchen", "temperature", *old)
     raftberry("forward", receiver.url, "--once")

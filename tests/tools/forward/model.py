@@ -86,10 +86,12 @@ class ModelCluster:
 
     def count(self, key, first, last):
         self.fault()
+        self.query_count += 1
         return len(self._between(key, first, last))
 
     def newest(self, key, last=TIME_MAX):
         self.fault()
+        self.query_count += 1
         return [message(key, dict([pair])) for pair in self._between(key, TIME_MIN, last)[-1:]]
 
     def _between(self, key, first, last):

@@ -242,10 +242,28 @@ def resume_after_a_gap(world):
     world.cluster.trimmed = len(world.cluster.log)
     world.start()
     world.run(30)
+    arrived = world.receiver.series()
     for key, values in world.cluster.series.items():
-        assert values.items() <= world.receiver.series()[key].items()
+        assert values.items() <= arrived[key].items()
     world.start()
     return world.forwarding.status.doubtful_series_count
+
+
+@pytest.mark.parametrize("age_ns", [0, 20 * DAY], ids=["newer", "late"])
+def test_many_series_share_the_queries_that_bridge_a_gap(age_ns):
+    world = World()
+    keys = [(f"unit{number}", f"m{metric}", False) for number in range(300) for metric in range(10)]
+    for number, key in enumerate(keys):
+        history(world, key, 5, age_ns=DAY + number * SECOND, step_ns=60 * SECOND)
+    world.start()
+    world.run(30)
+    world.kill()
+    for key in keys:
+        history(world, key, 3, age_ns=age_ns)
+    world.cluster.query_count = 0
+    assert resume_after_a_gap(world) == 0
+    assert world.cluster.query_count < len(keys) / 30
+    assert world.receiver.repeated_count() == (5 * len(keys) if age_ns else 0)
 
 
 @pytest.mark.parametrize("count", [9, 10, 11])
