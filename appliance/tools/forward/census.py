@@ -57,16 +57,19 @@ class Gap(NamedTuple):
     """The digests of the series that were emptied or have no count. Nothing shows what they got in the gap."""
 
 
-def take_census(source: Source, listing: Listing, now_ns: int) -> bytes:
+def take_census(source: Source, listing: Listing, now_ns: int, check_duty: Callable[[], None]) -> bytes:
     """Return the marks of a listing, sorted by their digests."""
+    # A reading of the far future must not make all later ones look late.
+    ahead = {
+        key: span._replace(first=_time_up_to(source, key, now_ns) + 1)
+        for key, span in listing.series.items()
+        if span.last > now_ns + FUTURE_NS
+    }
+    ahead_counts = count_spans(source, ahead.items(), check_duty)
 
     def mark_of(key: SeriesKey) -> Mark:
         span = listing.series[key]
-        if span.last <= now_ns + FUTURE_NS:
-            return Mark(span.last, span.size)
-        # A reading of the far future must not make all later ones look late.
-        last = _time_up_to(source, key, now_ns)
-        return Mark(last, span.size - source.count(key, last + 1, span.last))
+        return Mark(ahead[key].first - 1 if key in ahead else span.last, span.size - ahead_counts[key])
 
     census = bytearray()
     for digest, keys in groupby(sorted(listing.series, key=_digest), _digest):

@@ -254,7 +254,8 @@ class Forwarding:
         self._uncounted |= resumption.uncounted
 
     def _take_census(self, listing: Listing) -> None:
-        self._next_census = listing.log_index, take_census(self._source, listing, self._time_ns())
+        census = take_census(self._source, listing, self._time_ns(), self._check_duty)
+        self._next_census = listing.log_index, census
 
     def _follow_log(self) -> None:
         unsent = self._unsent

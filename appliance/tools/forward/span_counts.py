@@ -23,16 +23,20 @@ READINGS_PER_STEP: Final = 10_000
 def count_spans(
     source: Source, spans: Iterable[tuple[SeriesKey, Span]], check_duty: Callable[[], None]
 ) -> Counter[SeriesKey]:
-    """Count the stored readings in each span. A span's `size` is the expected count, and only chooses the method."""
+    """Count the stored readings in each span. A span's `size` is the expected count, and only chooses the method.
+
+    A count below COUNTED_MIN includes NaN whatever was expected, so that two counts of the same readings agree.
+    """
     counts: Counter[SeriesKey] = Counter()
     small = Backlog()
     for key, span in spans:
         if span.size >= COUNTED_MIN:
             check_duty()
-            counts[key] = source.count(key, span.first, span.last)
-        else:
-            # The reader looks for no lost readings in a span without a count.
-            small.add(key, span._replace(size=0))
+            if (count := source.count(key, span.first, span.last)) >= COUNTED_MIN:
+                counts[key] = count
+                continue
+        # The reader looks for no lost readings in a span without a count.
+        small.add(key, span._replace(size=0))
     reader = BacklogReader(
         source, small, is_ready=lambda _: True, on_loss=lambda *_: None, monotonic=lambda: 0.0
     )

@@ -14,6 +14,7 @@ from appliance.ingest.influx.responses import VERSION
 from appliance.names.origins import FieldType, Origin
 from appliance.tools.forward import pacing, unconfirmed
 from appliance.tools.forward.source import Selection, Source
+from appliance.tools.forward.span_counts import COUNTED_MIN
 from appliance.tools.forward.written_origins import WrittenOrigins
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
@@ -224,6 +225,24 @@ def test_a_reading_of_the_future_does_not_hide_those_of_a_long_outage(node, raft
     node.run(node.node.trim_log)
     raftberry("forward", receiver.url, "--once")
     assert line("kitchen", "temperature", now_ns) in receiver.lines
+
+
+@pytest.mark.parametrize("count", [10, COUNTED_MIN])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_nan_of_the_future_neither_hides_a_late_reading_nor_repeats_its_series(
+    node, raftberry: Raftberry, receiver, count, is_late
+):
+    times = [THEN + 2 * number for number in range(count)]
+    write(node, "kitchen", "temperature", *times)
+    node.store("kitchen", "temperature", {4 * THEN: math.nan})
+    raftberry("forward", receiver.url, "--once")
+    receiver.lines.clear()
+    missed = times[-1] + (-1 if is_late else 1)
+    write(node, "kitchen", "temperature", missed)
+    node.run(node.node.trim_log)
+    raftberry("forward", receiver.url, "--once")
+    assert line("kitchen", "temperature", missed) in receiver.lines
+    assert len(receiver.lines) == (count + 1 if is_late else 1)
 
 
 def test_a_start_time_does_not_skip_older_readings_that_wait(node, raftberry: Raftberry, receiver):
