@@ -99,7 +99,7 @@ class BacklogReader:
 
     def recount(self, key: SeriesKey) -> None:
         """Correct the counts of a series' spans from the store."""
-        spans = [self.counted(key, span) for span in self._backlog.spans(key)]
+        spans = [self._counted(key, span) for span in self._backlog.spans(key)]
         self._backlog.replace(key, [span for span in spans if span])
 
     def _read_round(self) -> Generator[reading_pb2.Readings]:
@@ -174,7 +174,7 @@ class BacklogReader:
                 return rest
         for key, span in list(self.taken.items()):
             if span.size:
-                self.counted(key, span)
+                self._counted(key, span)
             del self.taken[key]
         return []
 
@@ -183,7 +183,7 @@ class BacklogReader:
         span = self.taken[key]
         if span is began:
             if span.size and first > span.first:
-                self.taken[key] = self.counted(key, span) or span._replace(size=0)
+                self.taken[key] = self._counted(key, span) or span._replace(size=0)
         elif last >= span.last and count < span.size:
             # Retention may have overtaken a slow query.
             stored = self._source.stored_span(key)
@@ -204,7 +204,7 @@ class BacklogReader:
             yield sliced(readings, start, stop)
             start = stop
 
-    def counted(self, key: SeriesKey, span: Span) -> Span | None:
+    def _counted(self, key: SeriesKey, span: Span) -> Span | None:
         """Return a span as the store has it now, and report the readings that have gone from its beginning.
 
         A smaller count alone is no loss: the log also counts readings that replaced each other.

@@ -50,6 +50,9 @@ class Gap(NamedTuple):
     """The time from which each series must be sent again."""
 
     starts: dict[SeriesKey, int]
+    counts: dict[SeriesKey, int]
+    """The number of readings from its start on, for each series that has only got newer ones."""
+
     late_count: int
     """The number of known series that are sent whole."""
 
@@ -86,6 +89,7 @@ def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Call
     newer_counts = count_spans(source, _newer_spans(listing, counted), check_duty)
     emptied = _emptied(source, listing, counted, check_duty)
     starts = dict.fromkeys(listing.series, TIME_MIN)
+    counts = {}
     late_count = 0
     doubtful = set(marks)
     for key, mark in known.items():
@@ -101,8 +105,8 @@ def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Call
         if was_emptied or size > mark.size:
             late_count += 1
         else:
-            starts[key] = mark.last + 1
-    return Gap(starts, late_count, doubtful)
+            starts[key], counts[key] = mark.last + 1, newer_counts[key]
+    return Gap(starts, counts, late_count, doubtful)
 
 
 def count_doubtful(source: Source, listing: Listing, gap: Gap, check_duty: Callable[[], None]) -> int:

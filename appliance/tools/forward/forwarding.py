@@ -228,7 +228,7 @@ class Forwarding:
             self._source,
             listing,
             self._census,
-            recount=self._unsent.reader.counted,
+            on_loss=self._note_loss,
             say=self._reporter.say,
             check_duty=self._check_duty,
         )

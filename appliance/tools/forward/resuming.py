@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
 from appliance.tools.forward.census import bridge_gap, count_doubtful
 from appliance.tools.forward.position import Position
 from appliance.tools.forward.source import Listing, Source
-from appliance.tools.forward.span_counts import COUNTED_MIN
+from appliance.tools.forward.span_counts import COUNTED_MIN, count_spans
 from appliance.util.plural import counted
 
 
@@ -22,15 +22,15 @@ class Resumption:
         listing: Listing,
         census: bytes,
         *,
-        recount: Callable[[SeriesKey, Span], Span | None],
+        on_loss: Callable[[SeriesKey, int], None],
         say: Callable[[str], None],
         check_duty: Callable[[], None],
     ) -> None:
-        """Begin without spans. `recount` returns what the store still has of a span, and reports the rest as lost."""
+        """Begin without spans. `on_loss` gets the number of a series' readings that were dropped unsent."""
         self._source = source
         self._listing = listing
         self._census = census
-        self._recount = recount
+        self._on_loss = on_loss
         self._say = say
         self._check_duty = check_duty
         self.spans = Backlog()
@@ -38,20 +38,21 @@ class Resumption:
         """The series whose spans may have more or fewer readings than they say."""
 
     def add_from(self, start_ns: int) -> None:
-        self._add_starts((key, start_ns) for key in self._listing.series)
+        self._add_starts(((key, start_ns) for key in self._listing.series), {})
 
     def add_position(self, position: Position) -> None:
         """Add what a position has left unsent."""
+        kept_counts = count_spans(self._source, self._cut_spans(position.backlog), self._check_duty)
         for key, spans in position.backlog.items():
-            for span in self._closed(key, spans) if spans[-1].last == TIME_MAX else spans:
+            for span in self._closed(key, spans, kept_counts[key]) if spans[-1].last == TIME_MAX else spans:
                 self.spans.add(key, span)
         if backfill := position.backfill:
             keys = [key for key in self._listing.series if key[0] > backfill.sensor]
             if backfill.start_ns is not None:
-                self._add_starts((key, backfill.start_ns) for key in keys)
+                self._add_starts(((key, backfill.start_ns) for key in keys), {})
             else:
-                starts = bridge_gap(self._source, self._listing, self._census, self._check_duty).starts
-                self._add_starts((key, starts[key]) for key in keys)
+                gap = bridge_gap(self._source, self._listing, self._census, self._check_duty)
+                self._add_starts(((key, gap.starts[key]) for key in keys), gap.counts)
 
     def add_gap(self) -> int:
         """Add what may have arrived in a part of the log that no process has read.
@@ -62,37 +63,62 @@ class Resumption:
         gap = bridge_gap(self._source, self._listing, self._census, self._check_duty)
         if gap.late_count:
             self._say(f"older readings arrived meanwhile: sending {_series(gap.late_count)} again in full")
-        self._add_starts(gap.starts.items())
+        self._add_starts(gap.starts.items(), gap.counts)
         return count_doubtful(self._source, self._listing, gap, self._check_duty)
 
-    def _closed(self, key: SeriesKey, spans: list[Span]) -> list[Span]:
-        """Return the spans of a series, with the open one ended at its last reading."""
-        *closed, opened = spans
+    def _cut_spans(self, backlog: Backlog) -> Iterator[tuple[SeriesKey, Span]]:
+        """Yield what is left of each span that has lost its beginning, if its series also has an open span."""
+        for key, (*closed, last_span) in backlog.items():
+            if last_span.last == TIME_MAX and (stored := self._listing.series.get(key)):
+                for span in closed:
+                    if span.first < stored.first <= span.last:
+                        yield key, span._replace(first=stored.first)
+
+    def _closed(self, key: SeriesKey, spans: list[Span], kept_count: int) -> list[Span]:
+        """Return the spans of a series, with the open one ended at its last reading, and report what was dropped.
+
+        `kept_count` is that of its span in `_cut_spans`. Once the spans are joined, the uncounted readings of the open
+        one would make up for the dropped ones.
+        """
+        *counted_spans, opened = spans
         stored = self._listing.series.get(key)
-        if stored is None or stored.first > spans[0].first:
-            # Once they are joined, the uncounted readings of the open span would make up for the dropped ones.
-            self._check_duty()
-            closed = [present for span in closed if (present := self._recount(key, span))]
+        closed = []
+        for span in counted_spans:
+            lost_count = span.size
+            if stored and stored.first <= span.last:
+                kept = span if stored.first <= span.first else Span(stored.first, span.last, kept_count)
+                closed.append(kept)
+                lost_count -= kept.size
+            if lost_count > 0:
+                self._on_loss(key, lost_count)
         self.uncounted.add(key)
         return [*closed, opened._replace(last=max(opened.first, stored.last if stored else TIME_MIN))]
 
-    def _add_starts(self, starts: Iterable[tuple[SeriesKey, int]]) -> None:
+    def _add_starts(self, starts: Iterable[tuple[SeriesKey, int]], counts: Mapping[SeriesKey, int]) -> None:
+        """Add each series from its start on. `counts` has the number of those readings where it is known."""
         for key, start_ns in starts:
             span = self._listing.series[key]
             if start_ns > span.last:
                 continue
             if start_ns > span.first:
-                self._check_duty()
-                estimate = span.size * (span.last - start_ns) // (span.last - span.first)
-                if estimate >= COUNTED_MIN:
-                    span = Span(start_ns, span.last, self._source.count(key, start_ns, span.last))
-                else:
-                    span = Span(start_ns, span.last, 0)
+                count = counts[key] if key in counts else self._count_if_large(key, start_ns)
+                # The reader checks a counted span that begins at no reading, with queries of its own.
+                if count < COUNTED_MIN:
+                    count = 0
                     self.uncounted.add(key)
+                span = Span(start_ns, span.last, count)
             else:
                 # The listing also counts readings that were overwritten or dropped.
                 self.uncounted.add(key)
             self._cover(key, span)
+
+    def _count_if_large(self, key: SeriesKey, start_ns: int) -> int:
+        """Count a series' readings from `start_ns` on, or return 0 if they are probably not worth a query."""
+        stored = self._listing.series[key]
+        if stored.size * (stored.last - start_ns) // (stored.last - stored.first) < COUNTED_MIN:
+            return 0
+        self._check_duty()
+        return self._source.count(key, start_ns, stored.last)
 
     def _cover(self, key: SeriesKey, span: Span) -> None:
         """Add a span without counting twice the readings of the spans within it."""

@@ -67,10 +67,14 @@ class ModelCluster:
 
     def listing(self):
         self.fault()
-        spans = {key: self.stored_span(key) for key in self.series if self.series[key]}
+        spans = {key: self._span_of(key) for key in self.series if self.series[key]}
         return Listing(self.cluster_id, len(self.log), spans)
 
     def stored_span(self, key):
+        self.query_count += 1
+        return self._span_of(key)
+
+    def _span_of(self, key):
         times = self.series.get(key)
         return Span(min(times), max(times), self.written[key]) if times else None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tools.forward import forwarding
 from tests.tools.forward.model import BEGIN_NS, SECOND, World
 
@@ -11,6 +12,7 @@ pytestmark = pytest.mark.slow
 
 PUMP, DOOR = ("pump", "bar", False), ("door", "state", False)
 DAY = 86_400 * SECOND
+PLANT = [(f"unit{number}", f"m{metric}", False) for number in range(300) for metric in range(10)]
 
 
 def history(world, key, count, *, age_ns=10 * DAY, step_ns=SECOND):
@@ -252,18 +254,53 @@ def resume_after_a_gap(world):
 @pytest.mark.parametrize("age_ns", [0, 20 * DAY], ids=["newer", "late"])
 def test_many_series_share_the_queries_that_bridge_a_gap(age_ns):
     world = World()
-    keys = [(f"unit{number}", f"m{metric}", False) for number in range(300) for metric in range(10)]
-    for number, key in enumerate(keys):
+    for number, key in enumerate(PLANT):
         history(world, key, 5, age_ns=DAY + number * SECOND, step_ns=60 * SECOND)
     world.start()
     world.run(30)
     world.kill()
-    for key in keys:
+    for key in PLANT:
         history(world, key, 3, age_ns=age_ns)
     world.cluster.query_count = 0
     assert resume_after_a_gap(world) == 0
-    assert world.cluster.query_count < len(keys) / 30
-    assert world.receiver.repeated_count() == (5 * len(keys) if age_ns else 0)
+    assert world.cluster.query_count < len(PLANT) / 30
+    assert world.receiver.repeated_count() == (5 * len(PLANT) if age_ns else 0)
+
+
+def test_what_a_policy_has_dropped_long_ago_causes_no_queries_after_a_gap():
+    world = World()
+    for key in PLANT:
+        history(world, key, 5, age_ns=DAY, step_ns=60 * SECOND)
+        world.cluster.written[key] += 1_000_000
+    world.start()
+    world.run(300)
+    world.kill()
+    for key in PLANT:
+        history(world, key, 3, age_ns=0)
+    world.cluster.query_count = 0
+    assert resume_after_a_gap(world) == 0
+    assert world.cluster.query_count < len(PLANT) / 30
+
+
+@pytest.mark.parametrize("dropped", [1, 5], ids=["a part of the span", "all of it"])
+def test_a_successor_counts_what_was_dropped_in_an_outage_with_shared_queries(dropped):
+    world = World()
+    world.start()
+    world.receiver.is_down = True
+    for key in PLANT:
+        history(world, key, 5, age_ns=10 * SECOND)
+    world.run(300)
+    assert all(spans[-1].last == TIME_MAX for _, spans in world.stored().position.backlog.items())
+    world.kill()
+    for key in PLANT:
+        history(world, key, 1, age_ns=0)
+        world.cluster.drop(key, BEGIN_NS - (10 - dropped) * SECOND)
+    world.cluster.query_count = 0
+    world.start()
+    assert world.cluster.query_count < len(PLANT) / 30
+    world.receiver.is_down = False
+    world.run(60)
+    assert (world.has_arrived(), world.forwarding.status.lost_count) == (True, dropped * len(PLANT))
 
 
 @pytest.mark.parametrize("count", [9, 10, 11])
