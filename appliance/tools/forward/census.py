@@ -87,6 +87,7 @@ def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Call
     known = {key: mark for key in listing.series if (mark := marks.get(_digest(key)))}
     counted = {key: mark for key, mark in known.items() if mark.size != UNCOUNTED}
     newer_counts = count_spans(source, _newer_spans(listing, counted), check_duty)
+    written_late = _written_late_since(source, listing, check_duty)
     emptied = _emptied(source, listing, counted, check_duty)
     starts = dict.fromkeys(listing.series, TIME_MIN)
     counts = {}
@@ -102,7 +103,7 @@ def bridge_gap(source: Source, listing: Listing, census: bytes, check_duty: Call
         was_emptied = size < mark.size or emptied.issuperset(twins)
         if not was_emptied:
             doubtful.discard(_digest(key))
-        if was_emptied or size > mark.size:
+        if was_emptied or size > mark.size or not written_late.isdisjoint(twins):
             late_count += 1
         else:
             starts[key], counts[key] = mark.last + 1, newer_counts[key]
@@ -176,6 +177,21 @@ def _newer_spans(listing: Listing, marks: Mapping[SeriesKey, Mark]) -> Iterator[
         if stored.last > mark.last:
             written = sum(listing.series[twin].size for twin in _twins(listing, key)) - mark.size
             yield key, Span(mark.last + 1, stored.last, written if written > 0 else stored.size)
+
+
+def _written_late_since(source: Source, listing: Listing, check_duty: Callable[[], None]) -> set[SeriesKey]:
+    """Return the series that have got other than newer readings since the listing.
+
+    A query may have counted such a reading, which the listing lacks. That would hide a late reading of the gap.
+    """
+    added = {
+        key: Span(before.last + 1, now.last, now.size - before.size)
+        for key, now in source.listing().series.items()
+        if (before := listing.series.get(key)) and now.size > before.size
+    }
+    newer = ((key, span) for key, span in added.items() if span.first <= span.last)
+    counts = count_spans(source, newer, check_duty)
+    return {key for key, span in added.items() if counts[key] < span.size}
 
 
 def _emptied(

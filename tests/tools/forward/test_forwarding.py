@@ -267,6 +267,25 @@ def test_many_series_share_the_queries_that_bridge_a_gap(age_ns):
     assert world.receiver.repeated_count() == (5 * len(PLANT) if age_ns else 0)
 
 
+@pytest.mark.parametrize("is_late", [True, False], ids=["late", "newer"])
+def test_a_write_while_a_gap_is_bridged_hides_no_late_reading_of_the_gap(monkeypatch, is_late):
+    world = started()
+    world.kill()
+    history(world, PUMP, 1, age_ns=10 * SECOND)
+    if is_late:
+        history(world, PUMP, 1, age_ns=10 * DAY - SECOND // 2)
+    read = world.cluster.read
+
+    def write_and_read(*arguments, **options):
+        monkeypatch.undo()
+        history(world, PUMP, 1, age_ns=20 * SECOND if is_late else 0)
+        return read(*arguments, **options)
+
+    monkeypatch.setattr(world.cluster, "read", write_and_read)
+    assert resume_after_a_gap(world) == 0
+    assert is_late or world.receiver.repeated_count() == 0
+
+
 def test_what_a_policy_has_dropped_long_ago_causes_no_queries_after_a_gap():
     world = World()
     for key in PLANT:
