@@ -140,9 +140,10 @@ def settle(fleet: Fleet) -> int:
 
 
 def _problems_of(node: Node) -> list[str]:
-    said = wait_for("a status", lambda: node.status(timeout_s=5), timeout_s=PATIENCE_S).alarms
-    # Both are true of the fleet: its nodes speak plaintext, and their disks are small tmpfs mounts.
-    return [text for text in said if not text.startswith(("insecure:", "the data directory is in memory"))]
+    problems = wait_for("a status", lambda: node.status(timeout_s=5), timeout_s=PATIENCE_S).problems
+    # These are true of the fleet: it speaks plaintext, its disks are tmpfs mounts, and the faults end its leaders.
+    expected = "insecure", "data_in_memory", "frequent_elections"
+    return [problem.text for problem in problems if problem.code not in expected]
 
 
 def _write_the_end(fleet: Fleet, recorder: Recorder) -> None:
