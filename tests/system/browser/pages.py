@@ -360,12 +360,16 @@ CLUSTER_TOURS: Final[dict[str, Callable[[Tour], None]]] = {
     "alarm": alarm,
     "election": election,
     "down": node_down,
-    "majority": majority_lost,
-    "lost": node_of_the_page_down,
 }
 """The tours that share three nodes with real series, in this order."""
 
-TOURS: Final = (*HOUSE_TOURS, "tokens", "questions", *CLUSTER_TOURS)
+OUTAGE_TOURS: Final[dict[str, Callable[[Tour], None]]] = {
+    "majority": majority_lost,
+    "lost": node_of_the_page_down,
+}
+"""The tours that get three such nodes each. Together they lose the leader so often that the pages would report it."""
+
+TOURS: Final = (*HOUSE_TOURS, "tokens", "questions", *CLUSTER_TOURS, *OUTAGE_TOURS)
 
 
 def main(build: Path) -> int:
@@ -396,6 +400,11 @@ def main(build: Path) -> int:
         with touring(build / "cluster", pictures) as tour:
             tour.attempt(*visits)
         troubles += tour.troubles
+    for name, visit in OUTAGE_TOURS.items():
+        if name in wanted:
+            with touring(build / name, pictures) as tour:
+                tour.attempt(visit)
+            troubles += tour.troubles
     for trouble in troubles:
         print(f"TROUBLE {trouble}")
     print(f"{len(troubles)} troubles; pictures in {pictures}")
