@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import numpy as np
@@ -181,12 +182,12 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         is_full = [True]
         attempts = [0]
 
-        def add_some(self: MemoryInstaller, records: list[Record]) -> None:
+        def add_some(self: MemoryInstaller, records: Iterable[Record]) -> None:
+            add(self, records)
             taken = sum(len(key) + len(value) for key, value in (self._records or {}).items())
             if is_full[0] and self._disk is f.disk and taken > room:
                 attempts[0] += 1
                 raise StorageFailed("store install: No space left on device")
-            add(self, records)
 
         s.patch.setattr(MemoryInstaller, "add", add_some)
         starts = f.start_count
