@@ -194,14 +194,20 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
 
 
 def a_leader_that_outlasts_an_outage() -> None:
-    """Delay all answers to the leader while a sensor rests. They then confirm every round of the outage."""
-    world = World(Plan(1, Mode.ALARMS, 3, kinds=NO_KINDS, is_tiny=True, operations_per_second=5))
+    """Play several outages, since only in some do the late answers confirm every round."""
+    for seed in range(4):
+        _outlast_an_outage(seed)
+
+
+def _outlast_an_outage(seed: int) -> None:
+    """Delay all answers to the leader while a sensor rests."""
+    world = World(Plan(seed, Mode.ALARMS, 3, kinds=NO_KINDS, is_tiny=True, operations_per_second=5))
     for machine in world.machines:
         patient = replace(machine.cluster.consensus, election_timeout_max_ns=3 * SECOND_NS)
         machine.cluster = replace(machine.cluster, consensus=patient)
     with calm(world):
         world.start()
-        world.phone.is_well = True
+        world.phone.is_well, world.phone.hand_over_rate = True, 0.0
         world.household.phases = ("good",)
         world.run_until(lambda: world.leader() is not None)
         world.run_for(4 * SECOND_NS)
