@@ -139,11 +139,12 @@ class Years:
             house.set_clock(name, -THREE_DAYS_S, is_synchronized=False)
         house.switch_on(*PIS)
         self._house.await_devices()
-        owner.sees("no clock is synchronised", "old-clocks")
+        owner.sees_problem("The clock may be wrong", "no clock is synchronised", "old-clocks")
         self._check_order()
         owner.hears("No clock is synchronised")
         house.set_clock("pi-3", 0, is_synchronized=True)
-        owner.sees("the clock of pi-[12] is 3 ?d.* behind a synchronised one", "one-synchronised")
+        behind = "the clock of pi-[12] is 3 ?d.* behind a synchronised one"
+        owner.sees_problem("The clock may be wrong on pi-[12]", behind, "one-synchronised")
         assert "the clock of pi-3" not in problems(self._pis["pi-3"])
         self._house.await_devices()
         self._check_order()
@@ -179,7 +180,7 @@ class Years:
         owner, old = self._owner, self._address
         self._house.replace_router("10.213.2")
         self._house.await_devices(BY_NAME)
-        owner.sees(f"no node holds {old}", "new-router")
+        owner.sees_problem("The shared address cannot be held", f"no node holds {old}", "new-router")
         owner.hears(f"No node has held the shared address {old}")
         assert f"//{old}:" not in self._pis["pi-2"].sh("raftberry", "login")
         self._set_address("Set a new address")
@@ -304,7 +305,7 @@ class Years:
         """The only Pi's board dies, and its card goes into a new one"""
         before = cluster_id(self._pis["pi-1"])
         self._move_cards("pi-1")
-        self._owner.sees("the board changed", "only-board")
+        self._owner.sees_problem("is in another board", "the board changed", "only-board")
         assert cluster_id(self._pis["pi-1"]) != before
 
     def catch_up(self, event: str) -> None:

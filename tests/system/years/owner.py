@@ -84,6 +84,13 @@ class Owner:
         if picture:
             self.phone.shoot(picture)
 
+    def sees_problem(self, sentence: str, details: str, picture: str) -> None:
+        """Wait until Home names a problem, and the page Cluster has its details."""
+        self.sees(sentence, picture)
+        self.phone.page.evaluate("location.hash = '#/cluster'")
+        expect(self.phone.page.get_by_role("status", name="Problems")).to_contain_text(re.compile(details))
+        self.phone.go("Home")
+
     def hears(self, words: str, *, is_late: bool = True) -> None:
         """Wait for a message of this event. `is_late` says that it is sent after two minutes, or ends such a one."""
         if not (is_late and self._is_quick):
