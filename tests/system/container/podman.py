@@ -28,6 +28,13 @@ READ_ONLY: Final = ("--read-only", "--read-only-tmpfs=false", "--tmpfs", "/dev/s
 LOGIN_ADVICE: Final = "prints a link that logs a browser in"
 """The last words of the log after a start that has succeeded."""
 
+_DOCKER: Final = """#!/bin/bash
+before=()
+while [ "$1" != raftberry ]; do before+=("$1"); shift; done
+exec podman "${before[@]}" NAME "${@:2}"
+"""
+"""A `docker` that passes its words on to Podman, with another name for the container."""
+
 
 class Container:
     """One volume, and the container that runs on it, if any. `name` is also its place in the house."""
@@ -84,7 +91,7 @@ class Container:
         # The script takes `docker` if there is one, and knows the container only as raftberry.
         with TemporaryDirectory() as tools:
             engine = Path(tools, "docker")
-            engine.write_text(f'#!/bin/sh\nmode=$2; shift 3\nexec podman exec "$mode" {self.name} "$@"\n')
+            engine.write_text(_DOCKER.replace("NAME", self.name))
             engine.chmod(0o755)
             command = [str(SCRIPT), *words]
             if answer is not None:
