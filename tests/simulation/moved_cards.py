@@ -221,16 +221,15 @@ class BoardFaults:
         if len(machines) >= MACHINES_MAX:
             return []
         running = [one for one in machines if one.process is not None and len(one.process.core.members) > 1]
-        return [one for one in running if not self._rebuilds_alone(one)]
+        return [one for one in running if not self._admits_alone(one)]
 
-    def _rebuilds_alone(self, machine: Machine) -> bool:
-        """Return whether the only voter has a member whose card has not learnt its new id yet."""
+    def _admits_alone(self, machine: Machine) -> bool:
+        """Return whether the only voter has a member that has not learnt of its admission, and so answers no card."""
         assert machine.process is not None
         configuration = machine.process.core.log.configuration
-        is_awaited = any(
-            board.successor and configuration.member(board.successor.member_id) for board in self.waiting
-        )
-        return Reason.DIES_IN_REBUILD.excuses(is_awaited and len(configuration.voters) == 1, self._counts)
+        admitted = {one.member_id for one in self._site.machines}
+        is_awaited = any(member.member_id not in admitted for member in configuration.members)
+        return Reason.DIES_IN_ADMISSION.excuses(is_awaited and len(configuration.voters) == 1, self._counts)
 
     # the life of a waiting card --------------------------------------------------------------------------
 
