@@ -203,7 +203,7 @@ class BoardFaults:
 
     def _copy_card(self) -> bool:
         """Start an image at another address. Its original goes on, or is off for a while."""
-        machines = self._movable()
+        machines = self._copyable()
         if not machines:
             return False
         original = self._rng.choice(machines)
@@ -216,15 +216,20 @@ class BoardFaults:
             self._site.schedule.after(off_ns, lambda: self._site.restart(original))
         return True
 
-    def _movable(self) -> list[Machine]:
+    def _copyable(self) -> list[Machine]:
         machines = self._site.machines
         if len(machines) >= MACHINES_MAX:
             return []
-        running = [one for one in machines if one.process is not None and len(one.process.core.members) > 1]
-        return [one for one in running if not self._admits_alone(one)]
+        return [one for one in machines if one.process is not None and len(one.process.core.members) > 1]
+
+    def _movable(self) -> list[Machine]:
+        return [one for one in self._copyable() if not self._admits_alone(one)]
 
     def _admits_alone(self, machine: Machine) -> bool:
-        """Return whether the only voter has a member that has not learnt of its admission, and so answers no card."""
+        """Return whether the only voter has a member that has not learnt of its admission.
+
+        Such a member cannot answer the roll call of a moved card.
+        """
         assert machine.process is not None
         configuration = machine.process.core.log.configuration
         admitted = {one.member_id for one in self._site.machines}

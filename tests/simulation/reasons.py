@@ -42,7 +42,7 @@ class Reason(Enum):
     # A disk is damaged or forgets.
     DAMAGED = "**A node that doubts its data does not vote**"
     MAJORITY_LOST = "**Surviving the permanent loss of a majority.**"
-    DIES_IN_ADMISSION = "or if the last voter's board dies while it adds or rebuilds another member"
+    DIES_IN_ADMISSION = "or if the only voter's board dies while it adds or rebuilds another member"
     FALSE_FLUSH = "**Surviving a false flush while another node is away.**"
     LAST_WRITES_OF_WITNESS = "except for its last one or two writes"
     LAST_WRITES_OF_REPLICA = "unless the image lacks only the last two writes before the replica lost power"

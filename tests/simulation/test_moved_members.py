@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance.model import MemberId
 from appliance.node.recovery import moved_member
 from appliance.node.recovery.moved_member import MovedMember, Step
+from appliance.state.membership import AddLearner
 from tests.simulation.boards import recover_in_new_board
 from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.failure import require
@@ -24,7 +26,7 @@ from tests.simulation.script import (
     process_of,
     stop_clients,
 )
-from tests.simulation.test_membership import is_voter, join
+from tests.simulation.test_membership import change, is_voter, join
 from tests.simulation.world import Plan, World
 
 
@@ -258,6 +260,22 @@ def test_the_last_voter_that_dies_while_it_rebuilds_the_other_waits_and_is_recov
         world.run_for(5 * SECOND_NS)
         assert (board.step, rebuilt.step) == (Step.VOTERS_SILENT, Step.OUTDATED)
         recovered = image_of(last)
+        recover_in_new_board(world, recovered)
+        world.run_until(lambda: process_of(recovered).core.engine.has_committed_in_term)
+        assert process_of(recovered).core.state.position.index > committed_index
+
+
+def test_the_only_voter_that_dies_while_it_adds_a_member_waits_and_is_recovered_whole() -> None:
+    with calm_world(size=1) as world:
+        (voter,) = world.machines
+        # The answer never reaches the new machine, which therefore never starts as a member.
+        change(world, voter, AddLearner(MemberId(77), "new", "10.0.9.1:7441", promote=True))
+        world.run_for(SECOND_NS)
+        committed_index = world.raft.commit_index
+        board = world.boards.move(voter)
+        world.run_for(5 * SECOND_NS)
+        assert board.step is Step.VOTERS_SILENT
+        recovered = image_of(voter)
         recover_in_new_board(world, recovered)
         world.run_until(lambda: process_of(recovered).core.engine.has_committed_in_term)
         assert process_of(recovered).core.state.position.index > committed_index
