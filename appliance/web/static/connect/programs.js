@@ -78,7 +78,8 @@ export const PROGRAMS = {
         "Target",
         grpcTarget,
         grpcTarget.startsWith("ipv4:") &&
-          "Go cannot read this form. For Go, give the name raftberry.internal these addresses in /etc/hosts.",
+          `Go cannot read this form. For Go, give the name ${NODE_TLS_NAME} these addresses in /etc/hosts. ` +
+            "The target is then that name, with the same port.",
       ),
       choice("TLS", isEncrypted ? "on" : "off"),
       isEncrypted && value("Server name for TLS", NODE_TLS_NAME, "The certificate of every node has this name."),
