@@ -33,6 +33,7 @@ class Cause(Enum):
     NAME_NOT_FOUND = "its name was not found"
     TIMEOUT = "it does not answer"
     CERTIFICATE = "its certificate is not trusted"
+    NEEDS_TLS = "it takes only encrypted requests"
     ADDRESS_REFUSED = "its address is not allowed"
     HTTP_STATUS = "it answers with an error"
     HTML_PAGE = "a web page answers in place of a database"

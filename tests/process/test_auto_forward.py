@@ -150,6 +150,8 @@ def test_on_stores_nothing_for_a_receiver_that_takes_no_readings(
     said = auto_forward(node, "on", f"{receiver.url}&p=hush", status=5)
     assert "(status 404). Nothing was changed; check the URL" in said
     assert "hush" not in said
+    receiver.answer = lambda _: (400, "Client sent an HTTP request to an HTTPS server.")
+    assert "begin the URL with https://" in auto_forward(node, "on", receiver.url, status=5)
     (tmp_path / "ca.pem").write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
     assert "no certificate" in auto_forward(
         node, "on", receiver.url, "--receiver-ca", f"{tmp_path}/ca.pem", status=2

@@ -209,7 +209,9 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
         if wants_secret:
             variable = "INFLUX_PASSWORD" if has_user else "INFLUX_TOKEN"
             advice = f"; check the secret, and pass {variable} through sudo with --preserve-env={variable}"
-        elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
+        elif failure.cause is Cause.NEEDS_TLS:
+            advice = "; begin the URL with https://"
+        elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
             advice = "; check the URL, and that the database which it names exists"
         elif failure.cause is Cause.CERTIFICATE:
             advice = "; give its CA with --receiver-ca"

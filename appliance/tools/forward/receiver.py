@@ -59,6 +59,9 @@ _SILENT_PATH: Final = re.compile(r"/ping/?$|/api/v1/import(/|$)")
 
 _QUERY_PATH: Final = re.compile(r"/query/?$")
 
+_ASKS_FOR_TLS: Final = re.compile(r"\bhttps\b(?!://\w)", re.IGNORECASE)
+"""How a port with TLS refuses plain HTTP, in Go's servers and in Raftberry. A link to a manual does not match."""
+
 _REFUSALS: Final = {
     Cause.OTHER_TYPE: re.compile(r"field type conflict|invalid column type"),
     Cause.BEYOND_RETENTION: re.compile(r"(beyond|outside)( of)?( the)? retention"),
@@ -312,6 +315,8 @@ def try_receiver(receiver: Receiver, connect: Connect | None = None) -> Failure 
     except NotTaken as trouble:
         return trouble.failure
     except Refused as refusal:
+        if receiver.scheme == "http" and _ASKS_FOR_TLS.search(str(refusal)):
+            return Failure(Cause.NEEDS_TLS, refusal.failure.status)
         # VictoriaMetrics takes an empty request where it takes lines, and answers other paths with 400.
         if connection.dialect is Dialect.VICTORIAMETRICS or _QUERY_PATH.search(
             receiver.path.partition("?")[0]

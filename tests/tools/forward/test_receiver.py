@@ -96,6 +96,8 @@ def test_only_a_known_database_is_trusted_to_have_synced(receiver, path, headers
         (400, b"writing requires points", None),
         (400, b"database is required", Cause.REFUSES_ALL),
         (404, b"database not found", Cause.HTTP_STATUS),
+        (400, b"no points; see https://docs.example.com/write", None),
+        (400, b"Client sent an HTTP request to an HTTPS server.\n", Cause.NEEDS_TLS),
     ],
 )
 def test_a_trial_passes_a_database_that_only_dislikes_empty_requests(receiver, status, body, cause):

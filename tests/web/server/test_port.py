@@ -15,10 +15,12 @@ import pytest
 from starlette.types import Receive, Scope, Send
 
 from appliance.errors import ConfigurationError
+from appliance.forwarding import Cause
 from appliance.host import accepting
 from appliance.model import ClusterId, MemberId
 from appliance.node.status.arrivals import Arrivals
 from appliance.security.keyring import Keyring
+from appliance.tools.forward.receiver import parse_receiver, try_receiver
 from appliance.web.server import full_connection
 from appliance.web.server import port as server
 from appliance.web.server.port import WebServer
@@ -255,6 +257,14 @@ async def test_an_encrypted_port_leads_browsers_to_https_and_refuses_programs(
     assert answer.startswith(b"HTTP/1.1 307 " if location else b"HTTP/1.1 400 ")
     assert b"location: %s\r\n" % location in answer if location else b"\nlocation:" not in answer
     assert answer.endswith(b"\r\n\r\n" if head.startswith(b"HEAD") else b"use https://\n")
+
+
+async def test_a_forwarding_cluster_understands_the_refusal_of_plain_http(tls: ssl.SSLContext) -> None:
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web:
+        failure = await asyncio.to_thread(
+            try_receiver, parse_receiver(f"http://127.0.0.1:{web.port}/write", {})
+        )
+    assert failure.cause is Cause.NEEDS_TLS
 
 
 async def test_the_record_of_arrivals_tells_of_programs_whose_encryption_fails(tls: ssl.SSLContext) -> None:
