@@ -54,12 +54,21 @@ def ahead_warning(names: Names) -> str:
     )
 
 
+def _source_of(state: StateMachine, names: Names) -> tuple[Series | None, Width | None]:
+    """Return the series of which `names` is a roll-up, if that exists, and the roll-up's width."""
+    metric, width = state.retention.policies.rolled_from(names[1])
+    return state.find_series(names[0], metric) if width else None, width
+
+
+def _is_made_for(state: StateMachine, rule: Rule, source: Series) -> bool:
+    """Return whether a policy makes a roll-up of `source` that the rule watches."""
+    return bool(watched_widths(rule, source.names, state.retention.policies.find(*source.names)))
+
+
 def _ended_roll_up(state: StateMachine, rule: Rule, names: Names) -> str:
     """Return a warning if policies made the watched roll-up `names`, and now make none of its series for the rule."""
-    policies = state.retention.policies
-    metric, width = policies.rolled_from(names[1])
-    source = state.find_series(names[0], metric) if width else None
-    if width is None or source is None or watched_widths(rule, source.names, policies.find(*names)):
+    source, width = _source_of(state, names)
+    if width is None or source is None or _is_made_for(state, rule, source):
         return ""
     if _is_rolled_up_elsewhere(state, names, source, width):
         return ""
@@ -102,10 +111,10 @@ def unmade_roll_up(state: StateMachine, rule: Rule) -> str:
 
 def awaits_first_window(state: StateMachine, rule: Rule) -> bool:
     """Return whether a rule names one roll-up, which a policy has yet to make of a series that exists."""
-    source = rule.sensor, rolled_from(rule.metric)[0]
-    if state.find_series(rule.sensor, rule.metric) or not state.find_series(*source):
+    source = state.find_series(rule.sensor, rolled_from(rule.metric)[0])
+    if source is None or state.find_series(rule.sensor, rule.metric):
         return False
-    return bool(watched_widths(rule, source, state.retention.policies.find(*source)))
+    return _is_made_for(state, rule, source)
 
 
 def range_warning(alarms: AlarmTable, series: SeriesCorrections) -> str:
@@ -215,7 +224,11 @@ class BlindSpots:
         number = present_reading(self._state.find_series(*names))
         text = present_reading(texts)
         for reading in filter(None, (number, text)):
-            self._newest = max(self._newest or (reading.time, names), (reading.time, names))
+            self._note_time(reading.time, names)
+        # A roll-up lags behind its source by up to two windows, which does not mean that the device is silent.
+        source, _ = _source_of(self._state, names)
+        if source and _is_made_for(self._state, self._rule, source) and (newest := present_reading(source)):
+            self._note_time(newest.time, source.names)
         self._cause = self._cause or _ended_roll_up(self._state, self._rule, names)
         if corrected := self._state.corrections.present.by_names.get(names):
             self._cause = self._cause or _out_of_range(self._rule, corrected)
@@ -238,6 +251,9 @@ class BlindSpots:
             f"has had no reading for {duration_text(self._unix_ns - time)}, the last from {'/'.join(names)}; "
             "if the device was renamed, set the alarm on its new name"
         )
+
+    def _note_time(self, time: int, names: Names) -> None:
+        self._newest = max(self._newest or (time, names), (time, names))
 
     def _spelling_warning(self, names: Names, text: str) -> str:
         """Return a warning if the series' text differs from the rule's only in case, spaces or tense, or ""."""
