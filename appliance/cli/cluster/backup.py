@@ -400,7 +400,7 @@ def _note_access(restored: Restored, kept: Authority | None) -> None:
         note("the CA is kept: programs that know it go on with their certificate and their tokens")
     elif restored.is_opened:
         note(
-            "its CA is new: programs need its certificate, or a new token if they find the CA by their token"
+            "its CA is new: each Python sensor needs a new token, and other programs need the new certificate"
         )
     if restored.token_names:
         note(
