@@ -1,7 +1,7 @@
 """Runs the forwarding process while this node leads and the cluster has receivers.
 
-A change of the term, of a receiver or of the rule for loopback ends the process and starts another. That repeats at
-most the readings of some seconds, and spares the process all logic for changes.
+A change of the term, of a receiver or of the rule for loopback ends the process and starts another. That repeats
+each receiver's readings since its position was stored, and spares the process all logic for changes.
 
 Invariant: at most one process runs, and it has ended before the next begins. Loop thread.
 """
