@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from appliance.alarms.wording import Wordings
 from appliance.names.globs import is_pattern
-from appliance.names.roll_ups import STDDEV_ENDING, Width, rolled_from
+from appliance.names.roll_ups import STDDEV_ENDING, rolled_from
 from appliance.state import StateMachine
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.table import AlarmTable
@@ -54,23 +54,23 @@ def ahead_warning(names: Names) -> str:
     )
 
 
-def _source_of(state: StateMachine, names: Names) -> tuple[Series | None, Width | None]:
-    """Return the series of which `names` is a roll-up, if that exists, and the roll-up's width."""
+def _source_of(state: StateMachine, names: Names) -> Series | None:
+    """Return the series of which `names` is a roll-up, or None."""
     metric, width = state.retention.policies.rolled_from(names[1])
-    return state.find_series(names[0], metric) if width else None, width
+    return state.find_series(names[0], metric) if width else None
 
 
-def _is_made_for(state: StateMachine, rule: Rule, source: Series) -> bool:
+def _has_watched_roll_up(state: StateMachine, rule: Rule, source: Names) -> bool:
     """Return whether a policy makes a roll-up of `source` that the rule watches."""
-    return bool(watched_widths(rule, source.names, state.retention.policies.find(*source.names)))
+    return bool(watched_widths(rule, source, state.retention.policies.find(*source)))
 
 
 def _ended_roll_up(state: StateMachine, rule: Rule, names: Names) -> str:
     """Return a warning if policies made the watched roll-up `names`, and now make none of its series for the rule."""
-    source, width = _source_of(state, names)
-    if width is None or source is None or _is_made_for(state, rule, source):
+    source = _source_of(state, names)
+    if source is None or _has_watched_roll_up(state, rule, source.names):
         return ""
-    if _is_rolled_up_elsewhere(state, names, source, width):
+    if _is_rolled_up_elsewhere(state, names, source):
         return ""
     return (
         f"cannot ring for {'/'.join(names)}, because no policy makes that roll-up any more; add it to the policy of "
@@ -78,7 +78,7 @@ def _ended_roll_up(state: StateMachine, rule: Rule, names: Names) -> str:
     )
 
 
-def _is_rolled_up_elsewhere(state: StateMachine, names: Names, source: Series, width: Width) -> bool:
+def _is_rolled_up_elsewhere(state: StateMachine, names: Names, source: Series) -> bool:
     """Return whether somebody else, such as another cluster that forwards, writes the roll-up `names`."""
     if source.roll_up is None:
         return True
@@ -86,6 +86,8 @@ def _is_rolled_up_elsewhere(state: StateMachine, names: Names, source: Series, w
     rolled = state.find_series(*names)
     if rolled is None or not rolled.packed_origins:
         return False
+    _, width = rolled_from(names[1])
+    assert width is not None
     windows = state.retention.policies.zones.windows_of(width)
     overdue_before = max(min(source.last_time, state.times.last_ns) - STALE_AFTER_NS, 0)
     return rolled.last_time >= windows.begin_of(windows.begin_of(overdue_before) - 1)
@@ -102,7 +104,7 @@ def unmade_roll_up(state: StateMachine, rule: Rule) -> str:
         any_series = replace(rule, sensor="*", metric="*" + rule.metric.removeprefix(metric))
         is_made = any(watched_widths(any_series, ("", ""), policy) for policy in table.policies.values())
     else:
-        is_made = bool(watched_widths(rule, (rule.sensor, metric), table.find(rule.sensor, metric)))
+        is_made = _has_watched_roll_up(state, rule, (rule.sensor, metric))
     if is_made:
         return ""
     option = ", with --stddev" if rule.metric.endswith(STDDEV_ENDING) else ""
@@ -110,11 +112,13 @@ def unmade_roll_up(state: StateMachine, rule: Rule) -> str:
 
 
 def awaits_first_window(state: StateMachine, rule: Rule) -> bool:
-    """Return whether a rule names one roll-up, which a policy has yet to make of a series that exists."""
+    """Return whether a rule names one roll-up, which a policy has yet to make of a series' live readings."""
     source = state.find_series(rule.sensor, rolled_from(rule.metric)[0])
-    if source is None or state.find_series(rule.sensor, rule.metric):
+    rolled = state.find_series(rule.sensor, rule.metric)
+    has_live_window = rolled is not None and not state.alarms.is_history(rolled)
+    if source is None or state.alarms.is_history(source) or has_live_window:
         return False
-    return _is_made_for(state, rule, source)
+    return _has_watched_roll_up(state, rule, source.names)
 
 
 def range_warning(alarms: AlarmTable, series: SeriesCorrections) -> str:
@@ -216,7 +220,10 @@ class BlindSpots:
         self._cause = ""
 
     def examine(self, names: Names) -> None:
-        """Check a series for an ended roll-up, a hiding range or an unexpected text, and track the newest reading."""
+        """Check a series for an ended roll-up, a hiding range or an unexpected text, and track the newest reading.
+
+        For a roll-up, the newest reading may be that of its source.
+        """
         if self._rule.is_silence:
             return
         present_reading = self._state.present_reading
@@ -224,11 +231,12 @@ class BlindSpots:
         number = present_reading(self._state.find_series(*names))
         text = present_reading(texts)
         for reading in filter(None, (number, text)):
-            self._note_time(reading.time, names)
+            self._keep_if_newest(reading.time, names)
         # A roll-up lags behind its source by up to two windows, which does not mean that the device is silent.
-        source, _ = _source_of(self._state, names)
-        if source and _is_made_for(self._state, self._rule, source) and (newest := present_reading(source)):
-            self._note_time(newest.time, source.names)
+        source = _source_of(self._state, names)
+        newest = present_reading(source)
+        if source and newest and _has_watched_roll_up(self._state, self._rule, source.names):
+            self._keep_if_newest(newest.time, source.names)
         self._cause = self._cause or _ended_roll_up(self._state, self._rule, names)
         if corrected := self._state.corrections.present.by_names.get(names):
             self._cause = self._cause or _out_of_range(self._rule, corrected)
@@ -252,7 +260,7 @@ class BlindSpots:
             "if the device was renamed, set the alarm on its new name"
         )
 
-    def _note_time(self, time: int, names: Names) -> None:
+    def _keep_if_newest(self, time: int, names: Names) -> None:
         self._newest = max(self._newest or (time, names), (time, names))
 
     def _spelling_warning(self, names: Names, text: str) -> str:

@@ -52,7 +52,7 @@ def _parse_roll_up(text: str) -> policy_pb2.RollUp:
     """
     width, _, keep = text.partition(":")
     try:
-        keep_ns = parse_bounded_duration(keep, parse_keep) if keep else 0
+        keep_ns = parse_bounded_duration(keep, parse_keep) if keep not in ("", FOR_EVER) else 0
         if 0 < keep_ns < KEEP_MIN_NS:
             raise ValueError("its windows are kept for a minute at least")
         if current_zone() or width.strip().endswith(("w", "mo")):
