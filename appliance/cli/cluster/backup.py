@@ -404,8 +404,8 @@ def _note_access(restored: Restored, kept: Authority | None) -> None:
         )
     if restored.token_names:
         note(
-            f"these tokens are valid, also if you revoked them after the backup: {', '.join(restored.token_names)}. "
-            "`sudo raftberry token revoke NAME` ends one"
+            f"the nodes accept these tokens, also if you revoked them after the backup: "
+            f"{', '.join(restored.token_names)}. `sudo raftberry token revoke NAME` ends one"
         )
     if restored.mqtt_user_names:
         note(

@@ -208,11 +208,14 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
         advice = ""
         if wants_secret:
             variable = "INFLUX_PASSWORD" if has_user else "INFLUX_TOKEN"
-            advice = f"; check the secret, and pass {variable} through sudo with --preserve-env={variable}"
+            advice = (
+                "; check the secret and the URL's path, "
+                f"and pass {variable} through sudo with --preserve-env={variable}"
+            )
         elif failure.cause is Cause.NEEDS_TLS:
             advice = "; begin the URL with https://"
         elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
-            advice = "; check the URL, and that the database which it names exists"
+            advice = "; check the URL's path, and that any database which it names exists"
         elif failure.cause is Cause.CERTIFICATE:
             advice = "; give its CA with --receiver-ca"
         raise ConditionFailed(f"{settings.receiver} takes no readings: {reason}. Nothing was changed{advice}")

@@ -70,7 +70,7 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
         raise WrongAuthority(
             f"{endpoint}: its CA has the fingerprint {found.hex()}, the one that was meant {fingerprint.hex()}: it is "
             "another cluster, or somebody between here and there; nothing was sent. Check the host, and that the "
-            "token or invite is of this cluster. After a restore, make a new one"
+            "token or invite is of this cluster. After a restore, make a new token"
         )
     # The text may hold further certificates, which the hash does not cover and TLS would trust as well.
     return ssl.DER_cert_to_PEM_cert(der).encode()

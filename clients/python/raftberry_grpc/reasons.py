@@ -9,8 +9,8 @@ from typing import Final
 
 UNRESOLVED: Final = "the name does not resolve; check its spelling, or give an address"
 _OTHER_CLUSTER: Final = (
-    "its certificate is not of the CA that --ca or the token names: it is of another cluster, or a restore has made "
-    "a new CA, which needs a new token or certificate"
+    "its certificate is not of the CA that --ca or the token names: it is of another cluster. If the cluster was "
+    "restored, make a new token, or fetch the new certificate"
 )
 _NO_TLS: Final = (
     "what listens there does not speak TLS: a node's web port, a node without encryption (then leave out --ca and the "
