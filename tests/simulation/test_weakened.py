@@ -45,6 +45,16 @@ def test_a_weak_leader_is_replaced(weakness: Weakness) -> None:
     assert elections_while_weakened(weakness, "leader") == 1
 
 
+def test_a_leader_whose_link_fails_after_a_trial_in_vain_is_replaced_when_the_next_is_due() -> None:
+    with calm_world(is_tiny=False) as world:
+        stop_clients(world)
+        run_weakened(world, world.machines, world.machines, Weakness.SLOW_SENDING, random.Random(1))
+        world.run_for(5 * SECOND_NS)
+        run_weakened(world, world.machines, [leader_of(world)], Weakness.SLOW_SENDING, random.Random(1))
+        assert world.counts["weakened_leader_replaced"] == world.counts["weakened_in_trial_back_off"] == 1
+        finish(world)
+
+
 def alarms_while_the_leader_is_weak(weakness: Weakness) -> None:
     with calm_world(is_tiny=False, mode=Mode.ALARMS) as world:
         world.run_for(3 * SECOND_NS)

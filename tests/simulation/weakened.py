@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from appliance.consensus.slow_link import PERIOD_NS_MIN
 from appliance.node.status.leader_problems import slow_leader_problem
 from appliance.node.status.waiting_writes import waiting_problem
 from appliance.replication.writes.group_commit import Timing
@@ -41,7 +42,7 @@ SLOW_APPLY_NS = 700 * MILLISECOND_NS
 
 PROMPT_NS = SLOW_JOURNAL_NS - 100 * MILLISECOND_NS
 HEALED_WITHIN_NS = 20 * SECOND_NS
-"""The longest time without a prompt write at a node of a healthy majority."""
+"""The longest time without a prompt write at a node of a healthy majority, plus any back-off of the link trials."""
 
 TOLD_WITHIN_NS = 12 * SECOND_NS
 DURATION_NS = 35 * SECOND_NS
@@ -97,8 +98,9 @@ class _Sensor(Client):
 class _AlarmWatch:
     """Lets the household's alarms begin and end, and notes how recent the newest message on the phone is."""
 
-    def __init__(self, world: World, sensors: Sequence[_Sensor]) -> None:
+    def __init__(self, world: World, sensors: Sequence[_Sensor], within_ns: int) -> None:
         self._world = world
+        self._within_ns = within_ns
         self._logged_ns: dict[int, int] = {}
         """When each event was first seen on any node."""
 
@@ -117,7 +119,7 @@ class _AlarmWatch:
                     self._logged_ns.setdefault(number, now_ns)
         for number in world.phone.received.keys() - self._earlier:
             self._told_ns = max(self._told_ns, self._logged_ns.get(number, 0))
-        if now_ns - self._told_ns > HEALED_WITHIN_NS:
+        if now_ns - self._told_ns > self._within_ns:
             raise CheckFailed("healthy_majority_alarms", f"no recent alarm was sent; {world.describe()}")
 
 
@@ -133,17 +135,20 @@ def run_weakened(
         world.clients.append(sensors[-1])
     for machine in weak:
         _weaken(world, machine, weakness)
-    alarms = _AlarmWatch(world, sensors) if world.alarms is not None and has_majority else None
+    back_off_ns = _trial_back_off_ns(world, weak, weakness)
+    world.counts["weakened_in_trial_back_off"] += bool(back_off_ns)
+    within_ns = HEALED_WITHIN_NS + back_off_ns
+    alarms = _AlarmWatch(world, sensors, within_ns) if world.alarms is not None and has_majority else None
     term_count = len(world.raft.leaders)
     # Readings fill the memory, and large values the links.
     kinds = ["write"] * (1 + 4 // len(voters)) if weakness is Weakness.HUNG_STORE else ["put"]
-    for _ in range(DURATION_NS // STEP_NS):
+    for _ in range((DURATION_NS + back_off_ns) // STEP_NS):
         for sensor in sensors:
             for kind in kinds:
                 sensor.write(kind)
         world.run_for(STEP_NS)
         for sensor in sensors:
-            _check(world, sensor, must_commit=has_majority and sensor.machine not in weak)
+            _check(world, sensor, within_ns, must_commit=has_majority and sensor.machine not in weak)
         if alarms is not None:
             alarms.check()
     if weakness in (Weakness.SLOW_JOURNAL, Weakness.SLOW_APPLY) and (leader := world.leader()) in weak:
@@ -158,6 +163,18 @@ def run_weakened(
     for machine in weak:
         machine.speed.store_stalled_until_ns = machine.speed.journal_extra_ns = 0
         _process_of(machine).set_apply_time(0)
+
+
+def _trial_back_off_ns(world: World, weak: Sequence[Machine], weakness: Weakness) -> int:
+    """Return for how long a leader with a weak link begins no trial, because those of an earlier fault were in vain."""
+    leader = world.leader()
+    if weakness not in (Weakness.SLOW_SENDING, Weakness.SLOW_RECEIVING) or leader not in weak:
+        return 0
+    core = _process_of(leader).core
+    period = core.engine._slow_link._period
+    if period.length_ns <= PERIOD_NS_MIN:
+        return 0
+    return period.began_ns + period.length_ns - core.clock.monotonic_ns()
 
 
 def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
@@ -181,9 +198,9 @@ def _process_of(machine: Machine | None) -> Process:
     return machine.process
 
 
-def _check(world: World, sensor: _Sensor, *, must_commit: bool) -> None:
+def _check(world: World, sensor: _Sensor, within_ns: int, *, must_commit: bool) -> None:
     now_ns, machine = world.schedule.now_ns, sensor.machine
-    if must_commit and now_ns - sensor.served_promptly_ns > HEALED_WITHIN_NS:
+    if must_commit and now_ns - sensor.served_promptly_ns > within_ns:
         raise CheckFailed("healthy_majority_commits", f"writes wait at {machine.name}; {world.describe()}")
     if now_ns - sensor.served_ns > TOLD_WITHIN_NS:
         if not _shows_outage(machine):
