@@ -115,13 +115,14 @@ def _columns(figures: Figures, rows: Mapping[Key, str]) -> list[str]:
     return [name for name in figures.systems() if name in counts and 2 * counts[name] >= len(measured)]
 
 
-def summary(figures: Figures, rows: Mapping[Key, str]) -> str:
+def summary(figures: Figures, rows: Mapping[Key, str], *, has_ranges: bool = True) -> str:
     """Return median and range of the measured rows, with a column for each system unless that is mostly empty."""
     measured = {title: figures.values[key] for key, title in rows.items() if key in figures.values}
     systems = _columns(figures, rows)
     lines = [_row(["", *map(_display_name, systems)]), "|---" + "|--:" * len(systems) + "|"]
     for title, values in measured.items():
-        lines.append(_row([title, *(cell(values.get(name, ())) for name in systems)]))
+        shown = values if has_ranges else {name: [statistics.median(found)] for name, found in values.items()}
+        lines.append(_row([title, *(cell(shown.get(name, ())) for name in systems)]))
     return "\n".join(lines)
 
 

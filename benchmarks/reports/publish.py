@@ -43,6 +43,8 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
     return {
         "setting": setting(slices),
         **{name: markdown.summary(figures, rows) for name, rows in markdown.SUMMARIES.items()},
+        # With ranges, six systems do not fit the width of the guide.
+        "rivals": markdown.summary(figures, markdown.SUMMARIES["rivals"], has_ranges=False),
         "panels": markdown.panel_table(figures),
         "goals": markdown.goal_table(goals.judge(figures)),
         "shapes": shape_table(figures),
