@@ -18,7 +18,7 @@ _COMMAND: Final = re.compile(r"^(?:\$ )?((?:sudo|raftberry|echo) .*)", re.MULTIL
 _TYPED_OTHERWISE: Final = re.compile(r"sudo (mount |systemctl daemon-reload|raftberry join \S+ rbj1_)")
 """A USB disk needs a machine with its own kernel, and a `join` is typed as the real invite printed it."""
 
-_ASKS: Final = re.compile(r"sudo raftberry (restore |import |recover$)")
+_ASKS: Final = re.compile(r"sudo raftberry (restore (?!--check)|import |recover$)")
 
 
 class Passage(Struct, frozen=True):
