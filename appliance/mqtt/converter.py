@@ -423,14 +423,15 @@ class MessageConverter:
         self._why_empty = reason
         return False
 
-    def _newest(self, key: SeriesKey) -> TimedNumber | None:
-        candidates = [
-            each.newest[key] for each in (self._unstored, self._older_unstored) if key in each.newest
-        ]
+    def _newest(self, key: SeriesKey, from_ns: int) -> TimedNumber | None:
+        candidates = []
+        for each in (self._unstored, self._older_unstored):
+            if (newest := each.newest.get(key)) and newest.time_ns >= from_ns:
+                candidates.append(newest)
         stored = self._node.state.series_by_key(key)
-        if stored is not None and stored.reading_count:
+        if stored is not None and stored.last_time >= from_ns and stored.reading_count:
             candidates.append(TimedNumber(stored.last_time, stored.last_value))
-        return max(candidates, default=None)
+        return max(candidates) if candidates else None
 
     def _number_at(self, key: SeriesKey, time_ns: int) -> Conversion[float | None]:
         for each in (self._unstored, self._older_unstored):

@@ -111,7 +111,7 @@ class _History(Struct):
     """The time that the last value got."""
 
     floor_ns: int = 0
-    """The time of a reading that a node with a faster clock has stored. Values without a time come after it."""
+    """The time of a reading that a faster clock has dated. Values without a time come after it."""
 
     overtaken: range = range(0)
     """Own times that would put a later message before a value that was stored at its arrival."""
@@ -120,13 +120,13 @@ class _History(Struct):
 class OwnTimes:
     """Decides whether the time that a message names can be used. A gateway may repeat one time with new values.
 
-    `newest` returns the newest reading of a series, and `number_at` its value at a time, or None if there is none.
-    Both include the values that are about to be stored.
+    `newest` returns the newest reading of a series from a time on, and `number_at` its value at a time, or None if
+    there is none. Both include the values that are about to be stored.
     """
 
     def __init__(
         self,
-        newest: Callable[[SeriesKey], TimedNumber | None],
+        newest: Callable[[SeriesKey, int], TimedNumber | None],
         number_at: Callable[[SeriesKey, int], Conversion[float | None]],
     ) -> None:
         self._newest = newest
@@ -146,9 +146,13 @@ class OwnTimes:
         is_first = series not in self._histories
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
         if own_ns is None:
-            newest = self._newest(series) if is_first else None
-            if newest and newest.time_ns <= arrival_ns + CLOCK_AGREEMENT_NS:
-                history.floor_ns = newest.time_ns
+            # A redelivered value must get its first time again, to count once.
+            ahead = self._newest(series, arrival_ns) if is_first or not is_repeated else None
+            # The previous node's clock may be far ahead. Later, only the small error of a right clock is made up for,
+            # because a message that waited through a hang belongs before the readings since.
+            lead_ns_max = CLOCK_AGREEMENT_NS if is_first else SET_BACK_NS
+            if ahead and ahead.time_ns - arrival_ns <= lead_ns_max:
+                history.floor_ns = max(history.floor_ns, ahead.time_ns)
             return _without_own(history, arrival_ns)
         own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
@@ -167,8 +171,8 @@ class OwnTimes:
         if is_same_time:
             return (yield from self._after_same_time(series, history, arrival_ns))
         history.stored_ns = own.time_ns
-        newest = self._newest(series)
-        if newest is None or own.time_ns > newest.time_ns:
+        newest = self._newest(series, own.time_ns)
+        if newest is None:
             return own.time_ns
         if own.time_ns == newest.time_ns:
             stored: float | None = newest.number
@@ -229,8 +233,7 @@ class OwnTimes:
                 return None
             history.stored_ns += 1
             stored = yield from self._number_at(series, history.stored_ns)
-        newest = self._newest(series)
-        if newest is not None and newest.time_ns < history.stored_ns:
+        if self._newest(series, history.stored_ns) is None:
             return history.stored_ns
         return self._at_arrival(series, history, arrival_ns)
 
@@ -240,10 +243,10 @@ class OwnTimes:
         If the series has a later reading, because the device's clock is ahead, return the nanosecond after that.
         """
         assert history.own is not None
-        newest = self._newest(series)
+        ahead = self._newest(series, arrival_ns)
         time_ns = arrival_ns
-        if newest is not None and is_plausible(newest.time_ns, arrival_ns):
-            time_ns = max(arrival_ns, newest.time_ns + 1)
+        if ahead is not None and is_plausible(ahead.time_ns, arrival_ns):
+            time_ns = ahead.time_ns + 1
         history.stored_ns = time_ns
         history.overtaken = range(history.own.time_ns, time_ns + 1)
         return time_ns

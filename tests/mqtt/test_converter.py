@@ -11,15 +11,16 @@ from msgspec.structs import replace
 from appliance import features
 from appliance.ingest import batch_builder, named_rows
 from appliance.ingest.left_out import LeftOut
+from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.mqtt.message import Publication
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
-from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
+from appliance.mqtt.reading_times import REMEMBERED_MAX, SET_BACK_NS, ArrivalTimes, OwnTimes, TimedNumber
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.node.access.tokens import TOKEN_PREFIX
 from appliance.tsdb.encoding.batch import KIND_BITS
 from appliance.tsdb.encoding.batch_codec import decode_batch
-from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.encoding.series_keys import key_of, names_of
 from tests.memory_node import NOW_NS
 from tests.mqtt.recording import House, received, recorder_for, values_of
 
@@ -37,6 +38,12 @@ def power(watts: int, time_ns: int) -> Publication:
 
 def earlier(arrival: Publication, seconds: int, since: Publication | None = None) -> Publication:
     return replace(arrival, arrived_ns=(since or arrival).arrived_ns - seconds * SECOND_NS)
+
+
+def time_without_own(times: OwnTimes, arrival_ns: int) -> int:
+    with pytest.raises(StopIteration) as done:
+        next(times.time_of(key_of("door", "value"), None, 1, arrival_ns, is_repeated=False))
+    return done.value.value
 
 
 async def recorded(node, *arrivals: Publication) -> LeftOut:
@@ -266,6 +273,35 @@ def test_messages_from_a_hang_and_from_after_it_each_keep_their_order_when_they_
     waited, fresh = found[::2], found[1::2]
     assert waited + fresh == sorted(set(found))
     assert waited[-1] < NOW_NS - 4 * SECOND_NS
+
+
+@pytest.mark.parametrize(
+    ("is_first", "lead_ns", "is_raised"),
+    [
+        (True, CLOCK_AGREEMENT_NS, True),
+        (True, CLOCK_AGREEMENT_NS + 1, False),
+        (False, -1, False),
+        (False, 0, True),
+        (False, SET_BACK_NS, True),
+        (False, SET_BACK_NS + 1, False),
+    ],
+)
+def test_a_value_without_a_time_comes_after_a_reading_that_is_a_little_ahead(
+    is_first: bool, lead_ns: int, is_raised: bool
+) -> None:
+    stored = TimedNumber(NOW_NS + lead_ns, 1)
+    times = OwnTimes(lambda _, from_ns: stored if stored.time_ns >= from_ns else None, Mock())
+    if not is_first:
+        time_without_own(times, YESTERDAY_NS)
+    assert time_without_own(times, NOW_NS) == (NOW_NS + lead_ns + 1 if is_raised else NOW_NS)
+
+
+async def test_messages_without_times_count_once_when_the_same_leader_gets_them_again(node) -> None:
+    arrivals = [message("door", value, mid) for mid, value in enumerate((1, 0, 1), 1)]
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    await recorder.record([earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals])
+    await recorder.record([replace(arrival, is_repeated=True) for arrival in arrivals])
+    assert await values_of(node, "door", "value") == [1, 0, 1]
 
 
 def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:

@@ -219,6 +219,33 @@ def test_a_fast_clock_decides_before_the_last_moments_of_a_replaced_broker() -> 
         assert it.world.broker.counts["excused_dated_ahead"]
 
 
+@pytest.mark.parametrize("is_from_spool", [True, False], ids=["by another node", "by the same node"])
+def test_a_reading_that_was_dated_ahead_does_not_outlast_its_time_on_a_slow_clock(
+    is_from_spool: bool,
+) -> None:
+    with house() as it:
+        it.set_clocks(-400 * MILLISECOND_NS)
+        serving = it.named()
+        it.send()
+        if is_from_spool:
+            lone = it.stand_in()
+            it.connect(lone)
+            lone.process.machine.clock.wall_offset_ns = 10 * SECOND_NS
+            it.wait(1_500)
+        else:
+            it.set_clocks(10 * SECOND_NS)
+        it.send()
+        due_ns = it.world.schedule.now_ns + 10 * SECOND_NS
+        it.wait(100)
+        it.door.closed()
+        it.set_clocks(-400 * MILLISECOND_NS)
+        it.mend()
+        it.world.run_for(due_ns + 100 * MILLISECOND_NS - it.world.schedule.now_ns)
+        it.connect(serving)
+        last = it.send()
+        assert it.stored() == (last, last)
+
+
 def test_a_reading_that_was_dated_ahead_outlasts_a_message_that_waited_in_a_hang() -> None:
     """The message came before that time had passed, although the node reads it only afterwards."""
     with house() as it:

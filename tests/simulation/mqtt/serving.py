@@ -188,9 +188,11 @@ class Period:
         )
         return [(series, time_ns, number)]
 
-    def _newest(self, key: SeriesKey) -> TimedNumber | None:
+    def _newest(self, key: SeriesKey, from_ns: int) -> TimedNumber | None:
         stored = self.process.core.state.find_series(*names_of(key))
-        return TimedNumber(stored.last_time, stored.last_value) if stored and stored.reading_count else None
+        if stored is None or not stored.reading_count or stored.last_time < from_ns:
+            return None
+        return TimedNumber(stored.last_time, stored.last_value)
 
     def _number_at(self, key: SeriesKey, time_ns: int) -> Conversion[float | None]:
         yield None
