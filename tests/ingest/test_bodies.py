@@ -2,13 +2,18 @@
 
 import asyncio
 import gzip
+import random
 from types import SimpleNamespace
 
 import pytest
 
 from appliance.errors import Overloaded
+from appliance.host.memory import MMAP_BYTES
 from appliance.ingest.http import bodies
 from appliance.ingest.http.bodies import Bodies
+from appliance.ingest.influx import handler
+from appliance.ingest.influx.reader import LineReader
+from tests.ingest.line_port import THEN
 
 GZIP = {"content-encoding": "gzip"}
 
@@ -84,3 +89,34 @@ async def test_bodies_are_bounded_together_in_size_and_number(begin, monkeypatch
         async with begin(room, b"3") as body:
             assert body == b"3"
     assert room.is_free
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", ["/write", "/api/v3/write_lp?db=x&accept_partial=false"])
+async def test_a_large_body_gives_up_its_memory_while_its_readings_are_stored(port, monkeypatch, path):
+    texts = [f"{number:01000}" for number in range(4_000)]
+    body = "".join(f'm t="{text}" {THEN + number}\n' for number, text in enumerate(texts)).encode()
+    held_bytes = []
+
+    def measuring_reader(body, *arguments, **options):
+        # A page that went back to the system reads as zeros.
+        held_bytes.append(len(body[:].lstrip(b"\0")))
+        return LineReader(body, *arguments, **options)
+
+    monkeypatch.setattr(handler, "LineReader", measuring_reader)
+    assert (await port.write(body, path)).status_code == 204
+    assert await port.texts("m", "t") == texts
+    assert held_bytes[0] == len(body)
+    assert held_bytes[-1] < len(body) // 4
+
+
+@pytest.mark.parametrize("size_bytes", [MMAP_BYTES - 1, MMAP_BYTES, MMAP_BYTES + 1, MMAP_BYTES + 100_000])
+async def test_a_body_is_whole_on_both_sides_of_the_size_that_is_mapped(size_bytes):
+    sent = random.Random(1).randbytes(size_bytes)
+
+    async def stream():
+        for start in range(0, size_bytes, 65_000):
+            yield sent[start : start + 65_000]
+
+    async with Bodies().read(SimpleNamespace(headers={}, stream=stream)) as body:
+        assert body[:] == sent

@@ -7,11 +7,12 @@ Unpacking stops at the limit. Loop thread only.
 from __future__ import annotations
 
 import asyncio
+import mmap
 import zlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from io import BytesIO
-from typing import Final
+from typing import Final, TypeAlias
 
 from starlette.requests import Request
 
@@ -52,6 +53,9 @@ _TOO_LARGE: Final = (
 )
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
+Body: TypeAlias = bytes | mmap.mmap
+"""A large body is an anonymous memory map, so that `release_before` can free a part of it."""
+
 
 class OversizedBody(NotApplied):
     """The body has more than BODY_BYTES_MAX."""
@@ -69,7 +73,7 @@ class Bodies:
         self._size_bytes = 0
 
     @asynccontextmanager
-    async def read(self, request: Request) -> AsyncIterator[bytes]:
+    async def read(self, request: Request) -> AsyncIterator[Body]:
         """Yield the body, unpacked, and reserve its memory while the caller works on it.
 
         Raises Overloaded, OversizedBody, UnreadableBody; ClientDisconnect of starlette.
@@ -141,26 +145,50 @@ class _Arrived:
 
 
 class _Held:
-    """The memory that one body takes."""
+    """One body as it arrives, and the memory that it takes."""
 
     def __init__(self, bodies: Bodies) -> None:
         self._bodies = bodies
+        # Unlike joined parts, the content of either needs no second copy.
+        self._buffer: BytesIO | mmap.mmap = BytesIO()
         self.size_bytes = 0
 
-    def add(self, size_bytes: int) -> None:
+    def add(self, part: bytes) -> None:
+        size_bytes = len(part)
         if self.size_bytes + size_bytes > BODY_BYTES_MAX:
             raise OversizedBody(_TOO_LARGE)
         self._bodies.take(size_bytes)
         if self.size_bytes % TRIM_EVERY_BYTES + size_bytes >= TRIM_EVERY_BYTES:
             asyncio.get_running_loop().run_in_executor(None, memory.give_back)
         self.size_bytes += size_bytes
+        if isinstance(self._buffer, BytesIO) and self.size_bytes > memory.MMAP_BYTES:
+            mapped = mmap.mmap(-1, BODY_BYTES_MAX, mmap.MAP_PRIVATE)
+            mapped.write(self._buffer.getvalue())
+            self._buffer = mapped
+        self._buffer.write(part)
+
+    def finish(self) -> Body:
+        if isinstance(self._buffer, BytesIO):
+            return self._buffer.getvalue()
+        self._buffer.resize(self.size_bytes)
+        self._buffer.seek(0)
+        return self._buffer
 
     def give_back(self) -> None:
         self._bodies.give_back(self.size_bytes)
         self.size_bytes = 0
 
 
-async def _read_in_time(request: Request, held: _Held) -> bytes:
+def release_before(body: Body, offset: int) -> None:
+    """Free a large body's memory before `offset`. Those bytes must not be read again.
+
+    The body keeps its whole reservation, because its readings now take that memory until the next checkpoint.
+    """
+    if isinstance(body, mmap.mmap):
+        body.madvise(mmap.MADV_DONTNEED, 0, offset - offset % mmap.PAGESIZE)
+
+
+async def _read_in_time(request: Request, held: _Held) -> Body:
     try:
         async with asyncio.timeout(BODY_S) as timeout:
             return await _read_all(request, held, timeout)
@@ -168,31 +196,27 @@ async def _read_in_time(request: Request, held: _Held) -> bytes:
         raise Overloaded(f"the body did not come within {BODY_S:g} s: nothing was written; retry") from None
 
 
-async def _read_all(request: Request, held: _Held, timeout: asyncio.Timeout) -> bytes:
+async def _read_all(request: Request, held: _Held, timeout: asyncio.Timeout) -> Body:
     encoding = request.headers.get("content-encoding", "identity").strip().lower()
     if encoding not in ("", "identity", "gzip", "x-gzip"):
         raise UnreadableBody(f"Content-Encoding {encoding[:40]} is not known here: send gzip, or no encoding")
-    # Unlike joined parts, its value needs no second copy.
-    body = BytesIO()
     unpacker = _Unpacker() if "gzip" in encoding else None
     packed_bytes = 0
     async for part in request.stream():
         timeout.reschedule((timeout.when() or 0) + len(part) / BYTES_PER_S_MIN)
         if unpacker is None:
-            held.add(len(part))
-            body.write(part)
+            held.add(part)
             continue
         packed_bytes += len(part)
         if packed_bytes > BODY_BYTES_MAX:
             raise OversizedBody(_TOO_LARGE)
         unpacker.feed(part)
         while piece := unpacker.next_piece():
-            held.add(len(piece))
-            body.write(piece)
+            held.add(piece)
             await maybe_yield()
     if unpacker is not None:
         unpacker.check_end()
-    return body.getvalue()
+    return held.finish()
 
 
 class _Unpacker:

@@ -30,7 +30,7 @@ from appliance.errors import (
 )
 from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.batch_builder import too_much_for_a_sequence
-from appliance.ingest.http.bodies import Bodies, OversizedBody, UnreadableBody
+from appliance.ingest.http.bodies import Bodies, Body, OversizedBody, UnreadableBody, release_before
 from appliance.ingest.http.tokens import HttpAccess, RequestHead, authorization_of, check_may_write
 from appliance.ingest.influx.collisions import Collisions
 from appliance.ingest.influx.parsing_queue import ATOMIC_PART_BYTES, PART_BYTES, ParsingQueue
@@ -142,7 +142,7 @@ class WriteEndpoints:
         request: RequestHead,
         client: tuple[str, int],
         read_options: ReadOptions,
-        reading: AbstractAsyncContextManager[bytes],
+        reading: AbstractAsyncContextManager[Body],
     ) -> Response:
         address, port = client
         sender = caller = None
@@ -177,7 +177,7 @@ class WriteEndpoints:
         port: int,
         caller: Caller,
         options: WriteOptions,
-        reading: AbstractAsyncContextManager[bytes],
+        reading: AbstractAsyncContextManager[Body],
     ) -> Response:
         arrivals = self._node.arrivals
         async with reading as body:
@@ -212,7 +212,9 @@ class WriteEndpoints:
                     fields = readings.fields[:SERIES_MAX].tolist()
                     entry.add_series(readings.describe(field).series for field in fields)
 
-            complaint = await self._read_parts(body, options, caller, take, appender.losses)
+            complaint = await self._read_parts(
+                body, options, caller, take, appender.losses, is_last_pass=True
+            )
             response = self._outcome(appender, complaint)
             if response.status_code != 204:
                 is_forbidden = not complaint and FORBIDDEN in appender.losses.counts
@@ -227,14 +229,16 @@ class WriteEndpoints:
         separated = self._node.state.settings.separated
         return prefix_of(separated, options.bucket) if separated else ""
 
-    async def _fault_of(self, body: bytes, options: WriteOptions, caller: Caller) -> str:
+    async def _fault_of(self, body: Body, options: WriteOptions, caller: Caller) -> str:
         """Parse a body without writing. Return why a line or a number of it would not be stored, or "".
 
         Raises PermissionDenied if the caller may write no reading of it.
         """
         trial = Appender(self._node, STORE_NS, caller)
         counts, examples = trial.losses.counts, trial.losses.examples
-        complaint = await self._read_parts(body, options, caller, trial.check, trial.losses)
+        complaint = await self._read_parts(
+            body, options, caller, trial.check, trial.losses, is_last_pass=False
+        )
         if not complaint:
             _check_permitted(trial)
         reason = UNREADABLE if complaint else REFUSED
@@ -242,22 +246,31 @@ class WriteEndpoints:
         return complaint or examples.get(REFUSED, "")
 
     async def _read_parts(
-        self, body: bytes, options: WriteOptions, caller: Caller, take: Take, losses: Losses
+        self,
+        body: Body,
+        options: WriteOptions,
+        caller: Caller,
+        take: Take,
+        losses: Losses,
+        *,
+        is_last_pass: bool,
     ) -> str:
-        """Parse the body in parts, and pass each part's readings to `take`.
+        """Parse the body in parts, and pass each part's readings to `take`. The last pass frees what it has parsed.
 
         Return the error of the first bad line, or "".
         """
         part_bytes = PART_BYTES if options.sequence is None else ATOMIC_PART_BYTES
         prefix = self._prefix(options)
         complaint = ""
-        start = len(BOM_UTF8) if body.startswith(BOM_UTF8) else 0
+        start = len(BOM_UTF8) if body[: len(BOM_UTF8)] == BOM_UTF8 else 0
         while start < len(body):
             async with self._queue.slot(len(body)):
                 vocabulary, known = self._cache.current()
                 reader = LineReader(body, options.unit_ns, vocabulary, writer=(caller, prefix), start=start)
                 await run_steps(reader.read(part_bytes))
             start = reader.cursor
+            if is_last_pass:
+                release_before(body, start)
             if options.sequence is not None and start < len(body):
                 raise too_much_for_a_sequence()
             if reader.text_count:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
+from mmap import mmap
 from typing import Final
 
 import numpy as np
@@ -72,7 +73,7 @@ class LineReader:
 
     def __init__(
         self,
-        body: bytes,
+        body: bytes | mmap,
         unit_ns: int,
         vocabulary: Vocabulary,
         *,
@@ -269,7 +270,7 @@ class LineReader:
         Count it as unreadable if it is malformed.
         """
         start = self._skip_spaces(self.cursor)
-        if self._body.startswith((b"\n", b"\r\n", b"#"), start) or start == len(self._body):
+        if self._body[start : start + 2].startswith((b"\n", b"\r\n", b"#")) or start == len(self._body):
             self._to_line_end(start)
             return
         text_count = len(self._texts)
@@ -325,7 +326,7 @@ class LineReader:
                 raise LineError("a field is not NAME=VALUE")
             field = head + self._name(body[start : key_end.start()])
             self.cursor = key_end.end()
-            if not body.startswith(b'"', self.cursor):
+            if body[self.cursor : self.cursor + 1] != b'"':
                 field_type, bits = self._scan_number()
                 found.append((field + field_type, bits))
             elif (text := text_of((yield from self._scan_text()))) is None:
@@ -334,8 +335,9 @@ class LineReader:
                 found.append((field + STRING, len(self._texts)))
                 self._texts.append(text)
                 self._text_bytes += len(text)
-            if not body.startswith(b",", self.cursor):
-                if body.startswith((b" ", b"\n", b"\r\n"), self.cursor) or self.cursor == len(body):
+            following = body[self.cursor : self.cursor + 2]
+            if not following.startswith(b","):
+                if not following or following.startswith((b" ", b"\n", b"\r\n")):
                     return left_out_count
                 raise LineError("something follows a text")
             self.cursor += 1

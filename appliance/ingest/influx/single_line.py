@@ -6,6 +6,7 @@ Invariant: the result is that of reader.py, which takes several times as long to
 from __future__ import annotations
 
 import re
+from mmap import mmap
 from typing import Final
 
 from appliance.ingest.influx.values import LineError, number_of, time_of
@@ -18,7 +19,7 @@ _LINE: Final = re.compile(
 
 
 def read_single_line(
-    body: bytes, unit_ns: int, vocabulary: Vocabulary, writer: object
+    body: bytes | mmap, unit_ns: int, vocabulary: Vocabulary, writer: object
 ) -> tuple[list[tuple[int, int]], int] | None:
     """Parse a body that is one line of numbers whose head and names are in the vocabulary. Return None for any other.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mmap import mmap
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -27,12 +28,12 @@ class Result(NamedTuple):
 def read_both_ways(
     body: bytes | str, unit_ns: int = 1, *, slice_bytes: int = 1 << 16, goes_on: bool = False
 ) -> Result:
-    """Read a body line by line, and as columns. Both ways must agree."""
+    """Read a body line by line, and as columns from a memory map, as a large one is. Both ways must agree."""
     raw = body.encode() if isinstance(body, str) else body
     results = []
-    for slice_bytes_min in (len(raw) + 1, 1):
+    for source, slice_bytes_min in ((raw, len(raw) + 1), (raw and _mapped(raw), 1)):
         with patch.multiple(module, SLICE_BYTES_MIN=slice_bytes_min, SLICE_BYTES=slice_bytes):
-            reader = LineReader(raw, unit_ns, Vocabulary(), goes_on=goes_on)
+            reader = LineReader(source, unit_ns, Vocabulary(), goes_on=goes_on)
             list(reader.read())
         found = reader.take()
         origins = [found.describe(field).origin for field in found.fields.tolist()]
@@ -41,3 +42,9 @@ def read_both_ways(
     # Unlike equality, repr tells 1 from 1.0 and 0.0 from -0.0.
     assert repr(results[0]) == repr(results[1]), raw
     return results[0]
+
+
+def _mapped(content: bytes) -> mmap:
+    mapped = mmap(-1, len(content))
+    mapped[:] = content
+    return mapped
