@@ -148,7 +148,7 @@ async def test_full_caches_begin_anew_and_mix_up_no_series(
         numbers = [(step // 3 * 5 + offset) % 50 for offset in range(10)]
         await port.write("\n".join(f"s{number} x={number} {THEN + step}" for number in numbers))
         words, known = port.writing._cache.current()
-        assert len(words.heads_of(EVERYONE)) < 20
+        assert len(words.heads_of((EVERYONE, ""))) < 20
         assert len(known._fields) <= 16
     for number in range(50):
         assert list((await port.node.readings(f"s{number}", "x")).values()) == [number] * 12
@@ -164,6 +164,33 @@ async def test_the_heads_of_wrong_lines_do_not_pass_the_bound_of_the_cache(
     answer = await port.write("".join(f"s{number} x=\n" for number in range(1_000)) + "a x=1")
     assert answer.json()["error"].endswith("dropped=1000")
     assert 0 < first.excess_bytes < 5_000
+
+
+async def test_no_second_cache_fills_while_a_slow_write_holds_a_full_one(
+    port: LinePort, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vocabulary, "VOCABULARY_BYTES_MAX", 5_000)
+    write, is_waiting, may_go_on = port.node.write, asyncio.Event(), asyncio.Event()
+
+    async def slow_write(*arguments, **options):
+        if not is_waiting.is_set():
+            is_waiting.set()
+            await may_go_on.wait()
+        return await write(*arguments, **options)
+
+    def cached_heads() -> list[bytes]:
+        return list(port.writing._cache.current()[0].heads_of((EVERYONE, "")))
+
+    port.node.write = slow_write
+    slow = asyncio.create_task(port.write(new_series(50)))
+    await is_waiting.wait()
+    assert (await port.write("meanwhile x=1")).status_code == 204
+    assert cached_heads() == []
+    may_go_on.set()
+    assert (await slow).status_code == 204
+    assert (await port.write("afterwards x=1")).status_code == 204
+    assert cached_heads() == [b"afterwards"]
+    assert port.node.state.series_count == 52
 
 
 async def test_a_body_too_large_for_its_sequence_is_refused_before_any_look_up(

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from codecs import BOM_UTF8
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import Final
 
@@ -87,13 +87,32 @@ class LineCache:
     def __init__(self) -> None:
         self._vocabulary = Vocabulary()
         self._known = KnownFields()
+        self._borrower_count = 0
 
     def current(self) -> tuple[Vocabulary, KnownFields]:
-        """Return the vocabulary and the series ids of its fields. Replace both first if the vocabulary is full."""
+        """Return the vocabulary and the series ids of its fields. Replace both first if the vocabulary is full.
+
+        While a full one is still borrowed, the caller gets a temporary pair, so that no second cache fills beside it.
+        """
         if self._vocabulary.is_full:
+            if self._borrower_count:
+                return Vocabulary(), KnownFields()
             self._vocabulary = Vocabulary()
             self._known = KnownFields()
         return self._vocabulary, self._known
+
+    @contextmanager
+    def borrow(self) -> Iterator[tuple[Vocabulary, KnownFields]]:
+        """Yield what `current` returns, to a caller that holds it while other requests run."""
+        vocabulary, known = self.current()
+        is_cached = vocabulary is self._vocabulary
+        if is_cached:
+            self._borrower_count += 1
+        try:
+            yield vocabulary, known
+        finally:
+            if is_cached:
+                self._borrower_count -= 1
 
 
 class SharedIngest(Struct, frozen=True):
@@ -264,24 +283,27 @@ class WriteEndpoints:
         complaint = ""
         start = len(BOM_UTF8) if body[: len(BOM_UTF8)] == BOM_UTF8 else 0
         while start < len(body):
-            async with self._queue.slot(len(body)):
-                vocabulary, known = self._cache.current()
-                reader = LineReader(body, options.unit_ns, vocabulary, writer=(caller, prefix), start=start)
-                await run_steps(reader.read(part_bytes))
-            start = reader.cursor
-            if is_last_pass:
-                release_before(body, start)
-            if options.sequence is not None and start < len(body):
-                raise too_much_for_a_sequence()
-            if reader.text_count:
-                measurement = _shown(reader.first_text.partition(b" ")[0])
-                losses.add(TEXT, reader.text_count, f"too long or not UTF-8: a text of {measurement}")
-            if reader.first_unreadable is not None:
-                line, reason = reader.first_unreadable
-                losses.add(UNREADABLE, reader.unreadable_count, f"a line does not parse: {reason}")
-                complaint = complaint or f"{_UNPARSED} '{_shown(line)}': {reason}"
-            with self._queue.storing(reader.size_bytes):
-                await take(replace(reader.take(), describe=partial(_describe, vocabulary, prefix)), known)
+            with ExitStack() as part:
+                async with self._queue.slot(len(body)):
+                    vocabulary, known = part.enter_context(self._cache.borrow())
+                    reader = LineReader(
+                        body, options.unit_ns, vocabulary, writer=(caller, prefix), start=start
+                    )
+                    await run_steps(reader.read(part_bytes))
+                start = reader.cursor
+                if is_last_pass:
+                    release_before(body, start)
+                if options.sequence is not None and start < len(body):
+                    raise too_much_for_a_sequence()
+                if reader.text_count:
+                    measurement = _shown(reader.first_text.partition(b" ")[0])
+                    losses.add(TEXT, reader.text_count, f"too long or not UTF-8: a text of {measurement}")
+                if reader.first_unreadable is not None:
+                    line, reason = reader.first_unreadable
+                    losses.add(UNREADABLE, reader.unreadable_count, f"a line does not parse: {reason}")
+                    complaint = complaint or f"{_UNPARSED} '{_shown(line)}': {reason}"
+                with self._queue.storing(reader.size_bytes):
+                    await take(replace(reader.take(), describe=partial(_describe, vocabulary, prefix)), known)
             # A body that waits in the queue must not keep a cache alive that was replaced.
             del vocabulary, known, reader
         return complaint
