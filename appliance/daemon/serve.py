@@ -44,6 +44,7 @@ from appliance.daemon.diverged import stand_by_diverged
 from appliance.daemon.forwarding.keeper import ForwardingKeeper
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
 from appliance.daemon.founding.waiting import wait_for_cluster
+from appliance.daemon.heap_watch import HeapWatch
 from appliance.daemon.joining import Intent, complete, forget_intent, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.own_addresses import AddressFollower, move_advertised
@@ -523,7 +524,10 @@ async def _run_until_stopped(lifecycle: Lifecycle, serving: Serving, parts: Part
         parts.core.boot_count,
         "yes" if serving.trust.is_secured else "no",
     )
-    with watching_disk(parts.core, serving.config.data, end_process):
+    with (
+        watching_disk(parts.core, serving.config.data, end_process),
+        background_task(HeapWatch().run(), name="heap"),
+    ):
         await _wait_for_replay(lifecycle, parts)
         lifecycle.notifier.ready("serving")
         _reload_on_hangup(lifecycle, serving, parts)

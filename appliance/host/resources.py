@@ -22,7 +22,7 @@ def read_resources(data: Path, *, proc: Path = PROC) -> Resources:
     times = os.times()
     free, size = _disk(data)
     return Resources(
-        memory_bytes=_number_after(proc / "status", "RssAnon:", unit=1024),
+        memory_bytes=memory_bytes(proc=proc),
         written_bytes=WRITTEN.total_bytes,
         disk_free_bytes=free,
         disk_size_bytes=size,
@@ -30,6 +30,11 @@ def read_resources(data: Path, *, proc: Path = PROC) -> Resources:
         load_1m=load_1m(),
         clock_synchronized=is_clock_synchronized(),
     )
+
+
+def memory_bytes(*, proc: Path = PROC) -> int | None:
+    """Return the resident memory that the process has allocated, without the pages of its files."""
+    return _number_after(proc / "status", "RssAnon:", unit=1024)
 
 
 def card_life_used_percent(data: Path, *, sys: Path = Path("/sys")) -> int | None:
