@@ -42,9 +42,11 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
     """Return the text for each marked part of the pages."""
     return {
         "setting": setting(slices),
-        **{name: markdown.summary(figures, rows) for name, rows in markdown.SUMMARIES.items()},
-        # With ranges, six systems do not fit the width of the guide.
-        "rivals": markdown.summary(figures, markdown.SUMMARIES["rivals"], has_ranges=False),
+        # With ranges, six rivals do not fit the width of the guide.
+        **{
+            name: markdown.summary(figures, rows, has_ranges=name != "rivals")
+            for name, rows in markdown.SUMMARIES.items()
+        },
         "panels": markdown.panel_table(figures),
         "goals": markdown.goal_table(goals.judge(figures)),
         "shapes": shape_table(figures),
