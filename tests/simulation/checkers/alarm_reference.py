@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.names.roll_ups import ROLL_UP_DELAY_NS
 from appliance.state.alarms.instances import end_after_ns
 from appliance.state.alarms.node_problems import NODES_ALARM, TOLD
 from appliance.state.alarms.rules import Rule
@@ -101,9 +102,11 @@ class AlarmReference:
         self._level = features.FIRST
         self._number = Newest()
         self._text = Newest()
-        self._newest_window: int | None = None
-        self.excesses: list[Value] = []
-        """The bad readings of the fan, except those of its roll-up's first computation."""
+        self._newest_window = 0
+        self._first_window: int | None = None
+        """The first window of the fan's roll-up that is no history."""
+
+        self._fan: dict[int, float] = {}
 
         self._problems: set[tuple[str, str]] = set()
         self._numbers = SeriesNumbers()
@@ -119,6 +122,17 @@ class AlarmReference:
                 self._apply(operation, command.time_unix_nano)
         return self._events
 
+    def excesses(self) -> list[float]:
+        """Return the bad readings of the fan whose windows are no history, and are rolled up or due to be."""
+        if self._first_window is None:
+            return []
+        due = range(self._first_window, max(self._newest_window, self._last_finished_window()) + 1)
+        return [value for time, value in self._fan.items() if time in due and value > SHAKING.limit]
+
+    def _last_finished_window(self) -> int:
+        """Return it by the cluster's time, which a wrong clock can set back to before the fan's readings."""
+        return (self.unix_ns - ROLL_UP_DELAY_NS) // SECOND_NS * SECOND_NS - SECOND_NS
+
     def reminder_counts_from_ns(self, rule: Rule) -> int | None:
         """Return the elapsed time from which the next reminder counts, or None if none is to come."""
         watched = self.watched.get(rule.name)
@@ -131,9 +145,7 @@ class AlarmReference:
         # The sensor's other series says that it is offline, which is no sign of life.
         own = SENSOR, "temperature"
         readings = [(time, value) for key, time, value in logged.readings if names_of(key) == own]
-        of_fan = [float(value) for key, _, value in logged.readings if names_of(key) == NAMES]
-        if self._newest_window is not None:
-            self.excesses += [value for value in of_fan if value > SHAKING.limit]
+        self._fan |= {time: float(value) for key, time, value in logged.readings if names_of(key) == NAMES}
         match operation.WhichOneof("kind"):
             case "roll_up":
                 self._roll_up(operation.roll_up)
@@ -173,8 +185,9 @@ class AlarmReference:
     def _roll_up(self, rolled: command_pb2.RollUpReadings) -> None:
         """Judge each window from the newest on, but of the first computation only the last."""
         for means in (decode_columns(one) for one in rolled.columns if one.metric == SHAKING.metric):
-            if self._newest_window is None:
-                self._newest_window = means.times.item(-1)
+            if self._first_window is None:
+                finished = min(max(self._fan), self._last_finished_window())
+                self._first_window = self._newest_window = max(means.times.item(-1), finished)
             for time, mean in zip(means.times.tolist(), means.values.tolist(), strict=True):
                 if time >= self._newest_window:
                     self._newest_window = time
