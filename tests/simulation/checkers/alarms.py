@@ -17,7 +17,7 @@ from tests.simulation.checkers.alarm_reference import AlarmReference, Event, Wat
 from tests.simulation.checkers.base import Checker
 from tests.simulation.failure import require
 from tests.simulation.fan import SHAKING
-from tests.simulation.household import FLICKER, HOT, NAG, QUIET, SIESTA, Phone
+from tests.simulation.household import COUNT, FLICKER, HOT, NAG, QUIET, SIESTA, Phone
 from tests.simulation.node import Machine, Process
 from tests.simulation.reasons import Reason
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
@@ -25,6 +25,8 @@ from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
 LOOK_EVERY_NS = 50 * MILLISECOND_NS
 OUTAGE_NS = 2 * SECOND_NS
 LATE_NS_MAX = 5 * SECOND_NS
+SUM_ERROR_MAX = 1e-3
+"""The meter's amounts are billions, so a sum in another order may differ in the sixth decimal, or a little more."""
 
 
 class AlarmChecker(Checker):
@@ -173,7 +175,7 @@ class AlarmChecker(Checker):
         ]
         require(not missing, "message_arrives", f"{len(missing)} never did, {missing[:5]} among them")
         events = [event for event in self._events.values() if event.rule.name == SHAKING.name]
-        fired, excesses = [event.value for event in events if event.ringing], self._reference.excesses
+        fired, excesses = [event.value for event in events if event.ringing], self._reference.excesses()
         require(
             fired == excesses, "excess_fires_once", f"the fan's roll-up fired with {fired}, not {excesses}"
         )
@@ -199,7 +201,20 @@ def _as_expected(event: command_pb2.AlarmEvent, expected: Sequence[Event]) -> Ev
     """Return an event as the reference has it, which knows the value only if a reading began the alarm."""
     proposed = Event(event.rule.name, event.ringing, is_reminder=event.reminder, is_delayed=event.delayed)
     kind = event.WhichOneof("newest")
-    return proposed if kind is None or proposed in expected else proposed._replace(value=getattr(event, kind))
+    if kind is None or proposed in expected:
+        return proposed
+    found = proposed._replace(value=getattr(event, kind))
+    return next((one for one in expected if _is_same_count(found, one)), found)
+
+
+def _is_same_count(found: Event, expected: Event) -> bool:
+    """Return whether two events of the meter differ only by the rounding of their counts."""
+    if found.alarm != COUNT.name or not (
+        isinstance(found.value, float) and isinstance(expected.value, float)
+    ):
+        return False
+    is_close = abs(found.value - expected.value) <= SUM_ERROR_MAX
+    return is_close and found._replace(value=expected.value) == expected
 
 
 def _silence_ns(process: Process) -> int:
