@@ -18,7 +18,7 @@ from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.state import Applied
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from tests.simulation.checkers.base import Checker
-from tests.simulation.checkers.device_order import DeviceOrder, Sent, retained_number
+from tests.simulation.checkers.device_order import Arrival, DeviceOrder, Sent, retained_number
 from tests.simulation.failure import require
 from tests.simulation.node import Machine, Process
 from tests.simulation.reasons import Reason
@@ -137,8 +137,7 @@ class BrokerChecker(Checker):
         time_ns: int,
         has_waived: Callable[[], bool],
         committer: SpoolingCommitter,
-        *,
-        applied_index: int,
+        arrival: Arrival,
     ) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
         self._takers.setdefault(number, []).append((process.machine, has_waived))
@@ -147,7 +146,7 @@ class BrokerChecker(Checker):
         )
         if committer.is_stand_in:
             self._taken_by_stand_in.add(number)
-        self.order.note_taken(self._sent[number], process, time_ns, committer, applied_index)
+        self.order.note_taken(self._sent[number], process, time_ns, committer, arrival)
 
     def topic_of(self, number: int) -> str:
         return self._sent[number].topic

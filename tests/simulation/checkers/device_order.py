@@ -45,6 +45,13 @@ class Sent(Struct, frozen=True):
         return self.connection, self.is_will, self.number
 
 
+class Arrival(Struct, frozen=True):
+    """The moment at which a broker reads a message. While its committer is full, it makes the reading much later."""
+
+    applied_index: int
+    true_ns: int
+
+
 class _Fate(Struct):
     machine: Machine
     applied_index: int
@@ -55,8 +62,8 @@ class _Fate(Struct):
     error_ns: int
     """The true time at that moment, and by how much that node's time was ahead of it."""
 
-    may_have_waited: bool
-    """Whether the node had just hung. The message may then have arrived as early as it was dated."""
+    arrived_ns: int
+    """The true time at which the message reached the node. It may then have waited in a hang, or in a full broker."""
 
     has_spools: bool
     index: int = 0
@@ -103,18 +110,20 @@ class DeviceOrder:
             self._misled_ns = machine.schedule.true_ns()
 
     def note_taken(
-        self, sent: Sent, process: Process, time_ns: int, committer: SpoolingCommitter, applied_index: int
+        self, sent: Sent, process: Process, time_ns: int, committer: SpoolingCommitter, arrival: Arrival
     ) -> None:
         core, true_ns = process.core, process.machine.schedule.true_ns()
+        error_ns = core.cluster_clock.wall_ns() - true_ns
         self.note_clock(process.machine)
         self._last_taken[sent.topic, process.machine] = sent
         self._fates[sent.number] = _Fate(
             process.machine,
-            applied_index,
+            arrival.applied_index,
             time_ns,
             true_ns,
-            error_ns=core.cluster_clock.wall_ns() - true_ns,
-            may_have_waited=process.was_paused_within(AFTER_HANG_NS),
+            error_ns,
+            # Input of a hang may have arrived as early as it was dated.
+            arrived_ns=time_ns - error_ns if process.was_paused_within(AFTER_HANG_NS) else arrival.true_ns,
             has_spools=core.state.feature_level >= features.V0_3,
             is_dropped=committer.is_full and sent.qos == 0,
         )
@@ -213,8 +222,7 @@ class DeviceOrder:
         first, second = self._fates[older.number], self._fates[later.number]
         if older.rank >= later.rank:
             return False
-        arrived_ns = second.time_ns - second.error_ns if second.may_have_waited else second.true_ns
-        is_ahead = first.error_ns > RIGHT_WITHIN_NS and first.time_ns > arrived_ns
+        is_ahead = first.error_ns > RIGHT_WITHIN_NS and first.time_ns > second.arrived_ns
         is_behind = second.error_ns < -RIGHT_WITHIN_NS and first.time_ns > second.time_ns
         # Only a time server may set the cluster's time back. A power cut may not.
         was_set_back = is_behind and self._misled_ns >= first.true_ns

@@ -25,7 +25,7 @@ from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
 from tests.simulation.checkers.broker import BrokerChecker
-from tests.simulation.checkers.device_order import series_of
+from tests.simulation.checkers.device_order import Arrival, series_of
 from tests.simulation.mqtt.lan import EVERYTHING
 from tests.simulation.node import Process
 from tests.simulation.schedule import MILLISECOND_NS, Action, Schedule
@@ -120,7 +120,9 @@ class Period:
             core.clock,
             self.committer,
             stored=core.state.broker,
-            convert=lambda message: self._convert(message, core.state.position.index),
+            convert=lambda message: self._convert(
+                message, Arrival(core.state.position.index, schedule.true_ns())
+            ),
             wake=self._wake_sessions,
             rights_of=lambda _: EVERYTHING,
             counts=BrokerCounts(),
@@ -154,11 +156,8 @@ class Period:
         self.committer.abandon()
         self.is_over = True
 
-    def _convert(self, message: Publication, applied_index: int) -> Conversion[list[Row]]:
-        """Make the number in a payload a reading at its own time or that of its arrival, at once or a little later.
-
-        applied_index: that of the message's arrival. While the committer is full, this generator starts much later.
-        """
+    def _convert(self, message: Publication, arrival: Arrival) -> Conversion[list[Row]]:
+        """Make the number in a payload a reading at its own time or that of its arrival, at once or a little later."""
         if self._rng.random() < 0.3:
             # Unlike asyncio's, this future needs no loop.
             pending: Any = Future()
@@ -184,7 +183,7 @@ class Period:
             time_ns,
             lambda: self.has_waived,
             self.committer,
-            applied_index=applied_index,
+            arrival,
         )
         return [(series, time_ns, number)]
 
