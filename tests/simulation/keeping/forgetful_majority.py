@@ -17,6 +17,7 @@ from unittest.mock import patch
 
 from appliance.errors import NotApplied
 from appliance.node.recovery.stored_backup import state_with_log
+from appliance.replication.scheduler import Event
 from appliance.replication.space import log_limits
 from appliance.replication.writes.outcome import Outcome
 from appliance.state.operations import put_key
@@ -113,6 +114,9 @@ class ForgetfulMajority:
         self._world.run_for(SECOND_NS)
         # The log is otherwise kept for the node that is away.
         with patch.object(log_limits, "room_for_absent_bytes", lambda *_: 0):
+            # The patch changes every node's limit, which no event of the product announces.
+            for other in filter(None, (each.process for each in self._world.machines)):
+                other.call(partial(other.core.scheduler.emit, Event.SPACE))
             process.call(partial(process.core.checkpoint, lambda _: None))
             self._world.run_for(SECOND_NS)
 
