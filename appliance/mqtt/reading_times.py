@@ -28,6 +28,9 @@ SPACING_NS: Final = 1_000
 SET_BACK_NS: Final = 1_000_000_000
 """A clock that is behind the last arrival by more than this was set back."""
 
+LEAD_NS_MAX: Final = 1_000_000_000
+"""The usual difference of two clocks. A reading that is further ahead does not raise the time of the next value."""
+
 REMEMBERED_MAX: Final = 10_000
 """The number of arrival times that are kept. It is far below 65,535, after which the broker uses a message id again."""
 
@@ -107,6 +110,9 @@ class _History(Struct):
     """The arrival of the first message that named this time. None if an earlier leader received it."""
 
     arrival_ns: int = 0
+    new_arrival_ns: int = 0
+    """The arrival of the last message, and of the last that this leader had not received before."""
+
     stored_ns: int = 0
     """The time that the last value got."""
 
@@ -120,8 +126,8 @@ class _History(Struct):
 class OwnTimes:
     """Decides whether the time that a message names can be used. A gateway may repeat one time with new values.
 
-    `newest` returns the newest reading of a series from a time on, and `number_at` its value at a time, or None if
-    there is none. Both include the values that are about to be stored.
+    `newest` returns the newest reading of a series if that is at or after a time, and `number_at` the value at a time.
+    Both include the values that are about to be stored, and return None if there is no such reading.
     """
 
     def __init__(
@@ -132,6 +138,8 @@ class OwnTimes:
         self._newest = newest
         self._number_at = number_at
         self._histories: OrderedDict[SeriesKey, _History] = OrderedDict()
+        self._raised: OrderedDict[tuple[SeriesKey, int], int] = OrderedDict()
+        """The times of values without their own that were stored later than they arrived, by series and arrival."""
 
     def time_of(
         self, series: SeriesKey, own_ns: int | None, number: float, arrival_ns: int, *, is_repeated: bool
@@ -145,15 +153,13 @@ class OwnTimes:
         arrival_ns = ArrivalTime(arrival_ns)
         is_first = series not in self._histories
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
+        is_new = is_first or not is_repeated or arrival_ns > history.new_arrival_ns
+        if is_new:
+            history.new_arrival_ns = arrival_ns
         if own_ns is None:
-            # A redelivered value must get its first time again, to count once.
-            ahead = self._newest(series, arrival_ns) if is_first or not is_repeated else None
-            # The previous node's clock may be far ahead. Later, only the small error of a right clock is made up for,
-            # because a message that waited through a hang belongs before the readings since.
-            lead_ns_max = CLOCK_AGREEMENT_NS if is_first else SET_BACK_NS
-            if ahead and ahead.time_ns - arrival_ns <= lead_ns_max:
-                history.floor_ns = max(history.floor_ns, ahead.time_ns)
-            return _without_own(history, arrival_ns)
+            if is_new:
+                self._raise_floor(series, history, arrival_ns, is_first=is_first)
+            return self._without_own(series, history, arrival_ns, is_new=is_new)
         own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
         is_interrupted, history.is_interrupted = history.is_interrupted, False
@@ -195,13 +201,40 @@ class OwnTimes:
         Reset it if the broker redelivers from an earlier message on.
         """
         history = self._histories.pop(series, None)
-        if history is None or (is_repeated and arrival_ns <= history.arrival_ns):
+        if history is None:
             history = _History()
+        elif is_repeated and arrival_ns <= history.arrival_ns:
+            history = _History(new_arrival_ns=history.new_arrival_ns)
         history.arrival_ns = arrival_ns
         self._histories[series] = history
         if len(self._histories) > SERIES_REMEMBERED_MAX:
             self._histories.popitem(last=False)
         return history
+
+    def _raise_floor(self, series: SeriesKey, history: _History, arrival_ns: int, *, is_first: bool) -> None:
+        """Let values without a time come after the newest reading, if a faster clock has dated that reading."""
+        ahead = self._newest(series, arrival_ns)
+        # The previous node's clock may be far ahead. After the first value, the limit is tighter, because a message
+        # that waited through a hang belongs before the readings that came during the hang.
+        lead_ns_max = CLOCK_AGREEMENT_NS if is_first else LEAD_NS_MAX
+        if ahead and ahead.time_ns - arrival_ns <= lead_ns_max:
+            history.floor_ns = max(history.floor_ns, ahead.time_ns)
+
+    def _without_own(self, series: SeriesKey, history: _History, arrival_ns: int, *, is_new: bool) -> int:
+        """Return the timestamp for a value whose message has none: its arrival, or just after a later previous value.
+
+        A redelivered value gets its first time again, so that it counts once.
+        """
+        if not is_new and (series, arrival_ns) in self._raised:
+            time_ns = history.floor_ns = self._raised[series, arrival_ns]
+        elif (time_ns := _after_previous(history, arrival_ns)) != arrival_ns:
+            self._raised[series, arrival_ns] = time_ns
+            if len(self._raised) > REMEMBERED_MAX:
+                self._raised.popitem(last=False)
+        history.stored_ns = time_ns
+        history.is_interrupted = True
+        history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
+        return time_ns
 
     def _after_same_time(
         self, series: SeriesKey, history: _History, arrival_ns: int
@@ -252,14 +285,11 @@ class OwnTimes:
         return time_ns
 
 
-def _without_own(history: _History, arrival_ns: int) -> int:
-    """Return the timestamp for a value whose message has none: its arrival, or just after a later previous value."""
+def _after_previous(history: _History, arrival_ns: int) -> int:
+    """Return `arrival_ns`, raised to lie after the previous value and the floor."""
     time_ns = arrival_ns
     if history.own is not None and is_plausible(history.stored_ns, arrival_ns):
         time_ns = max(arrival_ns, history.stored_ns + 1)
     if time_ns <= history.floor_ns <= arrival_ns + CLOCK_AGREEMENT_NS:
         time_ns = history.floor_ns = history.floor_ns + 1
-    history.stored_ns = time_ns
-    history.is_interrupted = True
-    history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
     return time_ns

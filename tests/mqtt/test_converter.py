@@ -15,12 +15,13 @@ from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.mqtt.message import Publication
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
-from appliance.mqtt.reading_times import REMEMBERED_MAX, SET_BACK_NS, ArrivalTimes, OwnTimes, TimedNumber
+from appliance.mqtt.reading_times import LEAD_NS_MAX, REMEMBERED_MAX, ArrivalTimes, OwnTimes, TimedNumber
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.node.access.tokens import TOKEN_PREFIX
 from appliance.tsdb.encoding.batch import KIND_BITS
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.series_keys import key_of, names_of
+from tests.ingest.line_port import LinePort
 from tests.memory_node import NOW_NS
 from tests.mqtt.recording import House, received, recorder_for, values_of
 
@@ -44,6 +45,15 @@ def time_without_own(times: OwnTimes, arrival_ns: int) -> int:
     with pytest.raises(StopIteration) as done:
         next(times.time_of(key_of("door", "value"), None, 1, arrival_ns, is_repeated=False))
     return done.value.value
+
+
+async def recorder_after(node, other_ns: int, *, is_first: bool):
+    """Return a recorder for a door to which another writer has sent 9. Unless `is_first`, it has itself stored 8."""
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    if not is_first:
+        await recorder.record([earlier(message("door", 8), 2 * 86_400)])
+    await LinePort(node).write(f"door value=9 {other_ns}")
+    return recorder
 
 
 async def recorded(node, *arrivals: Publication) -> LeftOut:
@@ -282,8 +292,8 @@ def test_messages_from_a_hang_and_from_after_it_each_keep_their_order_when_they_
         (True, CLOCK_AGREEMENT_NS + 1, False),
         (False, -1, False),
         (False, 0, True),
-        (False, SET_BACK_NS, True),
-        (False, SET_BACK_NS + 1, False),
+        (False, LEAD_NS_MAX, True),
+        (False, LEAD_NS_MAX + 1, False),
     ],
 )
 def test_a_value_without_a_time_comes_after_a_reading_that_is_a_little_ahead(
@@ -296,12 +306,32 @@ def test_a_value_without_a_time_comes_after_a_reading_that_is_a_little_ahead(
     assert time_without_own(times, NOW_NS) == (NOW_NS + lead_ns + 1 if is_raised else NOW_NS)
 
 
-async def test_messages_without_times_count_once_when_the_same_leader_gets_them_again(node) -> None:
-    arrivals = [message("door", value, mid) for mid, value in enumerate((1, 0, 1), 1)]
-    recorder = recorder_for(node, LeftOut(), ["#"])
-    await recorder.record([earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals])
+@pytest.mark.parametrize("is_first", [True, False])
+@pytest.mark.parametrize("other_ns", [YESTERDAY_NS, NOW_NS + SECOND_NS // 2], ids=["behind", "ahead"])
+async def test_messages_without_times_count_once_when_the_same_leader_gets_them_again(
+    node, other_ns: int, is_first: bool
+) -> None:
+    recorder = await recorder_after(node, other_ns, is_first=is_first)
+    arrivals = [message("door", value, mid) for mid, value in enumerate((1, 0, 1), 2)]
+    await recorder.record(arrivals)
     await recorder.record([replace(arrival, is_repeated=True) for arrival in arrivals])
-    assert await values_of(node, "door", "value") == [1, 0, 1]
+    await recorder.record([message("door", 2, 5)])
+    assert await values_of(node, "door", "value") == [8] * (not is_first) + [9, 1, 0, 1, 2]
+
+
+async def test_a_message_without_a_time_counts_once_after_one_whose_own_time_is_ahead(node) -> None:
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    without_time = message("pump", {"power": 2}, 2)
+    await recorder.record([power(1, NOW_NS + 30 * SECOND_NS), without_time])
+    await recorder.record([replace(without_time, is_repeated=True)])
+    await recorder.record([message("pump", {"power": 3}, 3)])
+    assert await values_of(node, "pump", "power") == [1, 2, 3]
+
+
+async def test_a_redelivery_that_is_new_to_the_leader_comes_after_a_reading_that_is_ahead(node) -> None:
+    recorder = await recorder_after(node, NOW_NS + SECOND_NS // 2, is_first=False)
+    await recorder.record([replace(message("door", 1, 2), is_repeated=True)])
+    assert await values_of(node, "door", "value") == [8, 9, 1]
 
 
 def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:

@@ -173,7 +173,7 @@ class Period:
             own_ns,
             number,
             arrival_ns,
-            is_repeated=own_ns is not None and message.is_repeated,
+            is_repeated=message.is_repeated,
         )
         if time_ns is None:
             return []
