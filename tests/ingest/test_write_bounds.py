@@ -193,6 +193,30 @@ async def test_no_second_cache_fills_while_a_slow_write_holds_a_full_one(
     assert port.node.state.series_count == 52
 
 
+async def test_bodies_wait_unparsed_while_temporary_vocabularies_wait_for_the_cluster(
+    port: LinePort, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vocabulary, "VOCABULARY_BYTES_MAX", 5_000)
+    monkeypatch.setattr(parsing_queue, "UNSTORED_BYTES_MAX", 10_000)
+    monkeypatch.setattr(parsing_queue, "SMALL_BODY_BYTES", 10)
+    parsed, may_go_on = asyncio.Queue(), asyncio.Event()
+
+    async def slow_append(_, readings, known) -> None:
+        parsed.put_nowait(readings)
+        await may_go_on.wait()
+
+    monkeypatch.setattr(appender.Appender, "append", slow_append)
+    answers = [asyncio.create_task(port.write(new_series(50)))]
+    await parsed.get()
+    answers += [asyncio.create_task(port.write(new_series(50))) for _ in range(5)]
+    await parsed.get()
+    for _ in range(200):
+        await asyncio.sleep(0)
+    assert parsed.qsize() < parsing_queue.PARSERS_MAX
+    may_go_on.set()
+    assert [answer.status_code for answer in await asyncio.gather(*answers)] == [204] * 6
+
+
 async def test_a_body_too_large_for_its_sequence_is_refused_before_any_look_up(
     port: LinePort,
     monkeypatch: pytest.MonkeyPatch,

@@ -149,7 +149,7 @@ class _Held:
 
     def __init__(self, bodies: Bodies) -> None:
         self._bodies = bodies
-        # Unlike joined parts, the content of either needs no second copy.
+        # Joining a list of parts at the end would need the body's memory twice.
         self._buffer: BytesIO | mmap.mmap = BytesIO()
         self.size_bytes = 0
 

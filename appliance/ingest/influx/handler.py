@@ -101,6 +101,10 @@ class LineCache:
             self._known = KnownFields()
         return self._vocabulary, self._known
 
+    def temporary_bytes(self, vocabulary: Vocabulary) -> int:
+        """Return the memory of a borrowed vocabulary if it is a temporary one, and else 0."""
+        return 0 if vocabulary is self._vocabulary else vocabulary.size_bytes
+
     @contextmanager
     def borrow(self) -> Iterator[tuple[Vocabulary, KnownFields]]:
         """Yield what `current` returns, to a caller that holds it while other requests run."""
@@ -302,7 +306,7 @@ class WriteEndpoints:
                     line, reason = reader.first_unreadable
                     losses.add(UNREADABLE, reader.unreadable_count, f"a line does not parse: {reason}")
                     complaint = complaint or f"{_UNPARSED} '{_shown(line)}': {reason}"
-                with self._queue.storing(reader.size_bytes):
+                with self._queue.storing(reader.size_bytes + self._cache.temporary_bytes(vocabulary)):
                     await take(replace(reader.take(), describe=partial(_describe, vocabulary, prefix)), known)
             # A body that waits in the queue must not keep a cache alive that was replaced.
             del vocabulary, known, reader

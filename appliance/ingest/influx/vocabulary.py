@@ -63,6 +63,10 @@ class Vocabulary:
         self._parsed_bytes = 0
 
     @property
+    def size_bytes(self) -> int:
+        return self._size_bytes
+
+    @property
     def is_full(self) -> bool:
         return self.excess_bytes > 0
 
