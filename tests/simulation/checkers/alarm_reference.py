@@ -130,7 +130,7 @@ class AlarmReference:
         return [value for time, value in self._fan.items() if time in due and value > SHAKING.limit]
 
     def _last_finished_window(self) -> int:
-        """Return it by the cluster's time, which a wrong clock can set back to before the fan's readings."""
+        """Return the last window that has ended by the cluster's time, which a wrong clock can set back."""
         return (self.unix_ns - ROLL_UP_DELAY_NS) // SECOND_NS * SECOND_NS - SECOND_NS
 
     def reminder_counts_from_ns(self, rule: Rule) -> int | None:
