@@ -111,17 +111,20 @@ class MessageConverter:
         *,
         start: Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]] = asyncio.create_task,
         guess: Callable[[], Guess | None] = lambda: None,
+        has_spools: bool = False,
         series_max: int = limits.SERIES_MAX,
     ) -> None:
         """Create a converter for the topic filters `topics`, as in `set_topics`.
 
         start: runs a coroutine that a message must wait for, as a task.
         guess: returns the node's time while that is provisional, or else None.
+        has_spools: whether other nodes take messages too, and date them by their own clocks.
         """
         self._node = node
         self._left_out = left_out
         self._start = start
         self._guess = guess
+        self._has_spools = has_spools
         self._series_max = series_max
         self._stored = StoredValues(node, start)
         self._arrival_times = ArrivalTimes()
@@ -327,6 +330,7 @@ class MessageConverter:
         """
         rows: list[Row] = []
         earlier: dict[SeriesKey, int] = {}
+        now_ns = arrival_ns + time.monotonic_ns() - message.arrived_ns if self._has_spools else None
         for spelled, content, own_ns in values:
             series = kept_name(self._node.state.keeps_spelling, *spelled)
             key = _key(series, is_text=isinstance(content, str))
@@ -346,7 +350,7 @@ class MessageConverter:
                 count = earlier.get(key, 0)
                 earlier[key] = count + 1
                 time_ns = yield from self._own_times.time_of(
-                    key, own_ns, number, arrival_ns + count, is_repeated=message.is_repeated
+                    key, own_ns, number, arrival_ns + count, is_repeated=message.is_repeated, now_ns=now_ns
                 )
                 if time_ns is not None:
                     rows.append((series, time_ns, value))

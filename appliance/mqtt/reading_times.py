@@ -32,7 +32,7 @@ LEAD_NS_MAX: Final = 1_000_000_000
 """The usual difference of two clocks. A reading that is further ahead does not raise the time of the next value."""
 
 REMEMBERED_MAX: Final = 10_000
-"""The number of arrival times that are kept. It is far below 65,535, after which the broker uses a message id again."""
+"""The most arrival times that are kept, and the most raised times. A broker uses a message id again after 65,535."""
 
 SERIES_REMEMBERED_MAX: Final = 10_000
 """The most series whose history is kept, which bounds the memory. A forgotten one is treated as after a failover."""
@@ -110,14 +110,14 @@ class _History(Struct):
     """The arrival of the first message that named this time. None if an earlier leader received it."""
 
     arrival_ns: int = 0
-    new_arrival_ns: int = 0
-    """The arrival of the last message, and of the last that this leader had not received before."""
-
     stored_ns: int = 0
     """The time that the last value got."""
 
     floor_ns: int = 0
-    """The time of a reading that a faster clock has dated. Values without a time come after it."""
+    """The time of a reading that a faster clock has dated, or of the last value that was raised above that reading."""
+
+    has_lost_floor: bool = False
+    """Whether a redelivery of raised values has reset this history, so that the next new value must find the floor."""
 
     overtaken: range = range(0)
     """Own times that would put a later message before a value that was stored at its arrival."""
@@ -142,24 +142,33 @@ class OwnTimes:
         """The times of values without their own that were stored later than they arrived, by series and arrival."""
 
     def time_of(
-        self, series: SeriesKey, own_ns: int | None, number: float, arrival_ns: int, *, is_repeated: bool
+        self,
+        series: SeriesKey,
+        own_ns: int | None,
+        number: float,
+        arrival_ns: int,
+        *,
+        is_repeated: bool,
+        now_ns: int | None = None,
     ) -> Conversion[int | None]:
         """Return the timestamp at which to store a value, or None if it is a duplicate of a stored one.
 
         own_ns: the timestamp in its message, if any.
+        now_ns: this node's time, if the clocks of other nodes may date values of the series meanwhile.
 
         The result is an ArrivalTime if it is `arrival_ns`, and was not derived from the time of a device or a reading.
         """
         arrival_ns = ArrivalTime(arrival_ns)
         is_first = series not in self._histories
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
-        is_new = is_first or not is_repeated or arrival_ns > history.new_arrival_ns
-        if is_new:
-            history.new_arrival_ns = arrival_ns
         if own_ns is None:
-            if is_new:
-                self._raise_floor(series, history, arrival_ns, is_first=is_first)
-            return self._without_own(series, history, arrival_ns, is_new=is_new)
+            if is_first or (history.has_lost_floor and not is_repeated):
+                history.has_lost_floor = False
+                self._raise_floor(series, history, arrival_ns, CLOCK_AGREEMENT_NS)
+            elif now_ns is not None:
+                # A reading between the arrival and now may have come while the message waited, and then is later.
+                self._raise_floor(series, history, now_ns, LEAD_NS_MAX)
+            return self._without_own(series, history, arrival_ns, is_repeated=is_repeated)
         own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
         is_interrupted, history.is_interrupted = history.is_interrupted, False
@@ -201,32 +210,30 @@ class OwnTimes:
         Reset it if the broker redelivers from an earlier message on.
         """
         history = self._histories.pop(series, None)
-        if history is None:
+        if history is None or (is_repeated and arrival_ns <= history.arrival_ns):
             history = _History()
-        elif is_repeated and arrival_ns <= history.arrival_ns:
-            history = _History(new_arrival_ns=history.new_arrival_ns)
         history.arrival_ns = arrival_ns
         self._histories[series] = history
         if len(self._histories) > SERIES_REMEMBERED_MAX:
             self._histories.popitem(last=False)
         return history
 
-    def _raise_floor(self, series: SeriesKey, history: _History, arrival_ns: int, *, is_first: bool) -> None:
-        """Let values without a time come after the newest reading, if a faster clock has dated that reading."""
-        ahead = self._newest(series, arrival_ns)
-        # The previous node's clock may be far ahead. After the first value, the limit is tighter, because a message
-        # that waited through a hang belongs before the readings that came during the hang.
-        lead_ns_max = CLOCK_AGREEMENT_NS if is_first else LEAD_NS_MAX
-        if ahead and ahead.time_ns - arrival_ns <= lead_ns_max:
+    def _raise_floor(self, series: SeriesKey, history: _History, clock_ns: int, lead_ns_max: int) -> None:
+        """Let values without a time come after the newest reading, if that is ahead of `clock_ns` within the limit."""
+        ahead = self._newest(series, clock_ns)
+        if ahead and ahead.time_ns - clock_ns <= lead_ns_max:
             history.floor_ns = max(history.floor_ns, ahead.time_ns)
 
-    def _without_own(self, series: SeriesKey, history: _History, arrival_ns: int, *, is_new: bool) -> int:
+    def _without_own(
+        self, series: SeriesKey, history: _History, arrival_ns: int, *, is_repeated: bool
+    ) -> int:
         """Return the timestamp for a value whose message has none: its arrival, or just after a later previous value.
 
         A redelivered value gets its first time again, so that it counts once.
         """
-        if not is_new and (series, arrival_ns) in self._raised:
-            time_ns = history.floor_ns = self._raised[series, arrival_ns]
+        if is_repeated and (series, arrival_ns) in self._raised:
+            time_ns = self._raised[series, arrival_ns]
+            history.has_lost_floor = True
         elif (time_ns := _after_previous(history, arrival_ns)) != arrival_ns:
             self._raised[series, arrival_ns] = time_ns
             if len(self._raised) > REMEMBERED_MAX:

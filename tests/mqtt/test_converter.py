@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.structs import replace
@@ -18,15 +18,17 @@ from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAside
 from appliance.mqtt.reading_times import LEAD_NS_MAX, REMEMBERED_MAX, ArrivalTimes, OwnTimes, TimedNumber
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.node.access.tokens import TOKEN_PREFIX
+from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.batch import KIND_BITS
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.series_keys import key_of, names_of
 from tests.ingest.line_port import LinePort
 from tests.memory_node import NOW_NS
-from tests.mqtt.recording import House, received, recorder_for, values_of
+from tests.mqtt.recording import House, received, recorder_for, serving, values_of
 
 SECOND_NS = 1_000_000_000
 YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
+DOOR = key_of("door", "value")
 
 
 def message(topic: str, content: object, mid: int = 1) -> Publication:
@@ -41,19 +43,17 @@ def earlier(arrival: Publication, seconds: int, since: Publication | None = None
     return replace(arrival, arrived_ns=(since or arrival).arrived_ns - seconds * SECOND_NS)
 
 
-def time_without_own(times: OwnTimes, arrival_ns: int) -> int:
-    with pytest.raises(StopIteration) as done:
-        next(times.time_of(key_of("door", "value"), None, 1, arrival_ns, is_repeated=False))
-    return done.value.value
+def time_without_own(
+    times: OwnTimes, arrival_ns: int, *, waited_ns: int = 0, is_repeated: bool = False
+) -> int:
+    """Return the time that the cluster's broker gives a value."""
+    now_ns = arrival_ns + waited_ns
+    return finish(times.time_of(DOOR, None, 1, arrival_ns, is_repeated=is_repeated, now_ns=now_ns))
 
 
-async def recorder_after(node, other_ns: int, *, is_first: bool):
-    """Return a recorder for a door to which another writer has sent 9. Unless `is_first`, it has itself stored 8."""
-    recorder = recorder_for(node, LeftOut(), ["#"])
-    if not is_first:
-        await recorder.record([earlier(message("door", 8), 2 * 86_400)])
-    await LinePort(node).write(f"door value=9 {other_ns}")
-    return recorder
+def times_after(stored_ns: int) -> OwnTimes:
+    stored = TimedNumber(stored_ns, 1)
+    return OwnTimes(lambda _, from_ns: stored if stored.time_ns >= from_ns else None, Mock())
 
 
 async def recorded(node, *arrivals: Publication) -> LeftOut:
@@ -299,24 +299,50 @@ def test_messages_from_a_hang_and_from_after_it_each_keep_their_order_when_they_
 def test_a_value_without_a_time_comes_after_a_reading_that_is_a_little_ahead(
     is_first: bool, lead_ns: int, is_raised: bool
 ) -> None:
-    stored = TimedNumber(NOW_NS + lead_ns, 1)
-    times = OwnTimes(lambda _, from_ns: stored if stored.time_ns >= from_ns else None, Mock())
+    times = times_after(NOW_NS + lead_ns)
     if not is_first:
         time_without_own(times, YESTERDAY_NS)
     assert time_without_own(times, NOW_NS) == (NOW_NS + lead_ns + 1 if is_raised else NOW_NS)
 
 
-@pytest.mark.parametrize("is_first", [True, False])
-@pytest.mark.parametrize("other_ns", [YESTERDAY_NS, NOW_NS + SECOND_NS // 2], ids=["behind", "ahead"])
+def test_a_value_that_waited_stays_before_a_reading_that_came_meanwhile() -> None:
+    times = times_after(NOW_NS + 1)
+    time_without_own(times, YESTERDAY_NS)
+    assert time_without_own(times, NOW_NS, waited_ns=2) == NOW_NS
+
+
+async def test_the_broker_dates_a_message_after_a_reading_that_another_node_dated_ahead(node) -> None:
+    async with serving(node, LeftOut(), ("#",)) as period:
+        finish(period.converter.convert(earlier(message("door", 1), 5)))
+        ahead_ns = NOW_NS + SECOND_NS // 2
+        await LinePort(node).write(f"door value=9 {ahead_ns}")
+        arrival = message("door", 2)
+        with patch("time.monotonic_ns", lambda: arrival.arrived_ns):
+            rows = finish(period.converter.convert(arrival))
+        assert rows == [(("door", "value"), ahead_ns + 1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("count", "is_kept"), [(REMEMBERED_MAX - 1, True), (REMEMBERED_MAX, True), (REMEMBERED_MAX + 1, False)]
+)
+def test_only_so_many_raised_times_are_remembered(count: int, is_kept: bool) -> None:
+    times = times_after(NOW_NS + 30 * SECOND_NS)
+    first, *_ = [time_without_own(times, NOW_NS + place) for place in range(count)]
+    assert time_without_own(times, NOW_NS, is_repeated=True) == (first if is_kept else NOW_NS)
+
+
+@pytest.mark.parametrize("repeated_count", [1, 3], ids=["the others had QoS 0", "all"])
+@pytest.mark.parametrize("other_ns", [YESTERDAY_NS, NOW_NS + 30 * SECOND_NS], ids=["behind", "ahead"])
 async def test_messages_without_times_count_once_when_the_same_leader_gets_them_again(
-    node, other_ns: int, is_first: bool
+    node, other_ns: int, repeated_count: int
 ) -> None:
-    recorder = await recorder_after(node, other_ns, is_first=is_first)
-    arrivals = [message("door", value, mid) for mid, value in enumerate((1, 0, 1), 2)]
-    await recorder.record(arrivals)
-    await recorder.record([replace(arrival, is_repeated=True) for arrival in arrivals])
-    await recorder.record([message("door", 2, 5)])
-    assert await values_of(node, "door", "value") == [8] * (not is_first) + [9, 1, 0, 1, 2]
+    await LinePort(node).write(f"door value=9 {other_ns}")
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    arrivals = [message("door", value, mid) for mid, value in enumerate((1, 0, 1), 1)]
+    await recorder.record([earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals])
+    await recorder.record([replace(arrival, is_repeated=True) for arrival in arrivals[:repeated_count]])
+    await recorder.record([message("door", 2, 4)])
+    assert await values_of(node, "door", "value") == [9, 1, 0, 1, 2]
 
 
 async def test_a_message_without_a_time_counts_once_after_one_whose_own_time_is_ahead(node) -> None:
@@ -326,12 +352,6 @@ async def test_a_message_without_a_time_counts_once_after_one_whose_own_time_is_
     await recorder.record([replace(without_time, is_repeated=True)])
     await recorder.record([message("pump", {"power": 3}, 3)])
     assert await values_of(node, "pump", "power") == [1, 2, 3]
-
-
-async def test_a_redelivery_that_is_new_to_the_leader_comes_after_a_reading_that_is_ahead(node) -> None:
-    recorder = await recorder_after(node, NOW_NS + SECOND_NS // 2, is_first=False)
-    await recorder.record([replace(message("door", 1, 2), is_repeated=True)])
-    assert await values_of(node, "door", "value") == [8, 9, 1]
 
 
 def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:

@@ -1,7 +1,7 @@
 """The queue in which bodies wait to be parsed. Parsed readings and their names take many times the bytes of a body.
 
 Invariant: at most PARSERS_MAX bodies above SMALL_BODY_BYTES are parsed at once, and none begins a part while
-UNSTORED_BYTES_MAX of parsed readings wait for the cluster. Loop thread only.
+UNSTORED_BYTES_MAX of parsed readings and temporary vocabularies wait for the cluster. Loop thread only.
 """
 
 from __future__ import annotations

@@ -164,7 +164,8 @@ class Period:
             self._after(self._rng.randint(0, 5) * MILLISECOND_NS, partial(pending.set_result, None))
             yield pending
         series, number = series_of(message.topic), float(message.payload)
-        arrival_ns = self._arrival_times.time_of(message, self.process.core.cluster_clock.wall_ns())
+        now_ns = self.process.core.cluster_clock.wall_ns()
+        arrival_ns = self._arrival_times.time_of(message, now_ns)
         own_ns = self._checker.own_times_ns.get(int(number))
         if own_ns is not None and not is_plausible(own_ns, arrival_ns):
             own_ns = None
@@ -174,6 +175,7 @@ class Period:
             number,
             arrival_ns,
             is_repeated=message.is_repeated,
+            now_ns=now_ns,
         )
         if time_ns is None:
             return []
