@@ -45,14 +45,21 @@ _yes_option: Final = click.option(
 )
 
 
+def _parse_keep(value: object) -> Duration:
+    """Parse a retention period, also in the words that `policy list` has for none."""
+    return Duration(0) if value == FOR_EVER else parse_keep(value)
+
+
 def _parse_roll_up(text: str) -> policy_pb2.RollUp:
     """Parse a window width and its retention period: `1m:2y`, or `1m` for ever. Raises ValueError.
 
     With --timezone, all windows follow the calendar. Without it only weeks and months do: `1y` is 365 days.
     """
+    if ";" in text:
+        raise ValueError(f"{text!r} is not one roll-up: give --rollup once for each")
     width, _, keep = text.partition(":")
     try:
-        keep_ns = parse_bounded_duration(keep, parse_keep) if keep not in ("", FOR_EVER) else 0
+        keep_ns = parse_bounded_duration(keep, _parse_keep) if keep else 0
         if 0 < keep_ns < KEEP_MIN_NS:
             raise ValueError("its windows are kept for a minute at least")
         if current_zone() or width.strip().endswith(("w", "mo")):
@@ -79,7 +86,7 @@ def policy() -> None:
 @click.argument("series", metavar="SENSOR/METRIC")
 @click.option(
     "--keep",
-    type=DurationType(parse_keep),
+    type=DurationType(_parse_keep),
     help="Readings older than this are dropped: 90d, 6mo, 2y. 6m is six minutes.  [default: never]",
 )
 @click.option(
