@@ -158,7 +158,9 @@ class AlarmListing:
             )
             if unmade := unmade_roll_up(self._state, rule):
                 return f"{said}, and {unmade}"
-            return f"{said}; imported history does not count" if self._state.alarms.has_history else said
+            if self._state.alarms.has_history:
+                return f"{said}; imported readings older than a week do not count"
+            return said
         spots = BlindSpots(self._state, rule, self._elapsed_ns)
         ahead = ""
         async for instance in yielding(instances):
