@@ -13,6 +13,7 @@ import pytest
 from appliance.model import Role
 from appliance.mqtt.broker.commits.spooling import Majority
 from appliance.mqtt.message import Publication
+from appliance.state.broker.records import retained_key
 from tests.simulation import planted_broker as planted
 from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.checkers.broker import BrokerChecker
@@ -23,7 +24,7 @@ from tests.simulation.mqtt.home import Home
 from tests.simulation.mqtt.serving import Period
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.script import NO_KINDS, calm, isolate, process_of
+from tests.simulation.script import NO_KINDS, calm, isolate, leader_of, process_of
 from tests.simulation.world import Mode, Plan, World
 from tests.simulation.wrong_clocks import DAY_NS
 
@@ -587,6 +588,39 @@ def lone_node_confirms_a_repeat_and_is_lost() -> None:
 @without_and_with_bug
 def test_a_script_passes_and_finds_its_planted_bug(bug: Bug, run: Run) -> None:
     run(bug)
+
+
+def test_a_node_that_stands_in_after_a_restart_beats_its_own_last_write_which_its_log_lacks() -> None:
+    with house() as it:
+        leader = it.others[0]
+        process = process_of(leader_of(it.world))
+
+        def hand_over() -> None:
+            process.core.handover.begin(leader.name)
+
+        if process.machine is not leader:
+            process.call(hand_over)
+        it.world.run_until(lambda: it.world.leader() is leader)
+        it.wait(1_500)
+        log = process_of(leader).core.log
+        index = log.last_index
+        forgotten = it.send()
+        it.world.run_until(lambda: log.last_index > index)
+        it.first.crash()
+        it.world.run_until(lambda: retained_number(process_of(leader), TOPIC) == forgotten)
+        for machine in it.others:
+            machine.crash()
+        it.world.restart(it.first)
+        alone = it.period()
+        it.wait(600)
+        assert alone.retained()[TOPIC] != forgotten
+        it.connect(alone)
+        last = it.send()
+        it.wait(1_500)
+        it.door.closed()
+        assert it.stored() == (last, last)
+        table = it.named().process.core.state.broker
+        assert table.stamps.of(retained_key(TOPIC)).sequence <= table.sequence
 
 
 def test_a_full_spool_acknowledges_nothing_until_the_majority_returns() -> None:

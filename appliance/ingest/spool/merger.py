@@ -30,7 +30,7 @@ from appliance.replication.clocks.guess import Guess
 from appliance.replication.core import NodeCore
 from appliance.replication.writes.outcome import Outcome
 from appliance.state.broker.records import encode, retained_key
-from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.state.broker.stamps import END_OF_EPOCH, Stamp, retained_topic
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.batch import Batch
@@ -207,6 +207,9 @@ class SpoolMerger:
     def _change_of(self, span: list[SpoolRecord]) -> ChangeBroker:
         first = span[0]
         stamp = stamp_here(self._core, first.cluster_id, Stamp.of(first.stamp))
+        if stamp.sequence == END_OF_EPOCH:
+            # A node that applies this merge, and stands in within the same epoch, must be able to replace its values.
+            stamp = Stamp(stamp.epoch, self._core.state.broker.sequence)
         last_changes = self._spool.contents.last_changes
         return ChangeBroker(
             spool=SpoolSpan(

@@ -25,6 +25,9 @@ SPOOL_WRITERS_MAX: Final = 1_000
 LAST_ORDERED: Final = 0
 """In place of a writer: the cursor whose number is the index of the last merge with a `seen_index`."""
 
+END_OF_EPOCH: Final = 2**64 - 1
+"""In a spool, in place of a sequence: the record is later than all operations of its epoch."""
+
 
 class Stamp(NamedTuple):
     """A point in the order of the broker's operations."""

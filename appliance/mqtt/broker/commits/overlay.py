@@ -13,9 +13,10 @@ from appliance.ingest.spool.spool import Spool
 from appliance.replication.core import NodeCore
 from appliance.replication.serving.uncommitted import uncommitted_operations
 from appliance.state.broker import records
-from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.state.broker.stamps import END_OF_EPOCH, Stamp, retained_topic
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage
 from raftberry.internal.v1.command_pb2 import ChangeBroker
+from raftberry.internal.v1.settings_pb2 import ServingNode
 
 
 class RetainedOverlay:
@@ -32,7 +33,12 @@ class RetainedOverlay:
         """The last operation of the broker that this node knew when it began to serve."""
 
         if not is_named:
-            self._read_tail()
+            named = self._read_tail()
+            was_this_node = named.member_id == core.me.member_id and named.boot_count < core.boot_count
+            # A naming at the end of the log is certain only if an operation of its epoch follows.
+            if was_this_node and named.epoch == self.stamp.epoch:
+                # Only an earlier boot of this node wrote in that epoch, also what this node's log lacks.
+                self.stamp = Stamp(named.epoch, END_OF_EPOCH)
         spooled = spool.contents.highest_stamps.items() if spool.contents.retained else ()
         self.stamp = max([self.stamp, *(stamp_here(core, *each) for each in spooled)])
 
@@ -72,17 +78,23 @@ class RetainedOverlay:
         record = table.records.values.get(key)
         return None if record is None else records.decode(MqttMessage, key, record)
 
-    def _read_tail(self) -> None:
-        """Collect the retained changes of the uncommitted log, skipping repeated operations and past epochs."""
+    def _read_tail(self) -> ServingNode:
+        """Collect the retained changes of the uncommitted log, and return the last serving node that it names.
+
+        Skip repeated operations and past epochs.
+        """
+        named = self._core.state.settings.serving
         epoch = self.stamp.epoch
         for operation in uncommitted_operations(self._core.log, self._core.state.position.index):
             change = operation.change_broker
             if operation.change_settings.name_serving.epoch == epoch + 1:
+                named = operation.change_settings.name_serving
                 epoch += 1
             elif change.epoch >= max(epoch, 1) and change.sequence == self.stamp.sequence + 1:
                 epoch = change.epoch
                 self.stamp = Stamp(change.epoch, change.sequence)
                 self._take(change)
+        return named
 
     def _take(self, operation: ChangeBroker) -> None:
         for change in operation.changes:
