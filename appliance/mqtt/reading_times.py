@@ -168,7 +168,9 @@ class OwnTimes:
             elif now_ns is not None:
                 # A reading between the arrival and now may have come while the message waited, and then is later.
                 self._raise_floor(series, history, now_ns, LEAD_NS_MAX)
-            return self._without_own(series, history, arrival_ns, is_repeated=is_repeated)
+            return (
+                yield from self._without_own(series, history, number, arrival_ns, is_repeated=is_repeated)
+            )
         own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
         is_interrupted, history.is_interrupted = history.is_interrupted, False
@@ -225,8 +227,8 @@ class OwnTimes:
             history.floor_ns = max(history.floor_ns, ahead.time_ns)
 
     def _without_own(
-        self, series: SeriesKey, history: _History, arrival_ns: int, *, is_repeated: bool
-    ) -> int:
+        self, series: SeriesKey, history: _History, number: float, arrival_ns: int, *, is_repeated: bool
+    ) -> Conversion[int]:
         """Return the timestamp for a value whose message has none: its arrival, or just after a later previous value.
 
         A redelivered value gets its first time again, so that it counts once.
@@ -235,6 +237,10 @@ class OwnTimes:
             time_ns = self._raised[series, arrival_ns]
             history.has_lost_floor = True
         elif (time_ns := _after_previous(history, arrival_ns)) != arrival_ns:
+            # The history may not know all that is stored there, as after a redelivery.
+            ahead = self._newest(series, time_ns)
+            if ahead and (yield from self._number_at(series, time_ns)) not in (None, number):
+                time_ns = history.floor_ns = self._after_newest(series, arrival_ns)
             self._raised[series, arrival_ns] = time_ns
             if len(self._raised) > REMEMBERED_MAX:
                 self._raised.popitem(last=False)
@@ -283,13 +289,14 @@ class OwnTimes:
         If the series has a later reading, because the device's clock is ahead, return the nanosecond after that.
         """
         assert history.own is not None
-        ahead = self._newest(series, arrival_ns)
-        time_ns = arrival_ns
-        if ahead is not None and is_plausible(ahead.time_ns, arrival_ns):
-            time_ns = ahead.time_ns + 1
-        history.stored_ns = time_ns
+        time_ns = history.stored_ns = self._after_newest(series, arrival_ns)
         history.overtaken = range(history.own.time_ns, time_ns + 1)
         return time_ns
+
+    def _after_newest(self, series: SeriesKey, arrival_ns: int) -> int:
+        """Return `arrival_ns`, or the nanosecond after the newest reading if that is ahead by a plausible time."""
+        ahead = self._newest(series, arrival_ns)
+        return ahead.time_ns + 1 if ahead and is_plausible(ahead.time_ns, arrival_ns) else arrival_ns
 
 
 def _after_previous(history: _History, arrival_ns: int) -> int:

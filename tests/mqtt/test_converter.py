@@ -354,6 +354,17 @@ async def test_a_message_without_a_time_counts_once_after_one_whose_own_time_is_
     assert await values_of(node, "pump", "power") == [1, 2, 3]
 
 
+async def test_a_raised_value_replaces_none_that_a_redelivery_has_left_out(node) -> None:
+    await LinePort(node).write(f"pump power=9 {NOW_NS + 30 * SECOND_NS}")
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    first, third, fourth, fifth = (message("pump", {"power": watts}, watts) for watts in (1, 3, 4, 5))
+    repeated = [first, replace(power(2, NOW_NS + 5 * SECOND_NS), packet_id=2), third]
+    await recorder.record([*repeated, replace(fourth, qos=0, packet_id=0)])
+    await recorder.record([replace(each, is_repeated=True) for each in (*repeated, fifth)])
+    values = await values_of(node, "pump", "power")
+    assert (set(values), values[-1]) == ({9, 1, 2, 3, 4, 5}, 5)
+
+
 def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
     times = ArrivalTimes(lambda: 0)
     first = [times.time_of(arrival_at(0, mid), NOW_NS) for mid in range(1, 51)]
