@@ -111,20 +111,20 @@ class MessageConverter:
         *,
         start: Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]] = asyncio.create_task,
         guess: Callable[[], Guess | None] = lambda: None,
-        has_spools: bool = False,
+        has_other_clocks: bool = False,
         series_max: int = limits.SERIES_MAX,
     ) -> None:
         """Create a converter for the topic filters `topics`, as in `set_topics`.
 
         start: runs a coroutine that a message must wait for, as a task.
         guess: returns the node's time while that is provisional, or else None.
-        has_spools: whether other nodes take messages too, and date them by their own clocks.
+        has_other_clocks: whether other nodes take messages too, and date them by their own clocks.
         """
         self._node = node
         self._left_out = left_out
         self._start = start
         self._guess = guess
-        self._has_spools = has_spools
+        self._has_other_clocks = has_other_clocks
         self._series_max = series_max
         self._stored = StoredValues(node, start)
         self._arrival_times = ArrivalTimes()
@@ -330,7 +330,7 @@ class MessageConverter:
         """
         rows: list[Row] = []
         earlier: dict[SeriesKey, int] = {}
-        now_ns = arrival_ns + time.monotonic_ns() - message.arrived_ns if self._has_spools else None
+        now_ns = arrival_ns + time.monotonic_ns() - message.arrived_ns if self._has_other_clocks else None
         for spelled, content, own_ns in values:
             series = kept_name(self._node.state.keeps_spelling, *spelled)
             key = _key(series, is_text=isinstance(content, str))

@@ -30,7 +30,7 @@ class RetainedOverlay:
         self._tail_end = core.log.last
         self._tail: dict[str, tuple[BrokerChange, Stamp]] = {}
         self.stamp = Stamp(core.state.settings.epoch, core.state.broker.sequence)
-        """The last operation of the broker that this node knew when it began to serve."""
+        """The last operation of the broker that this node knew when it began to serve, or the end of its own epoch."""
 
         if not is_named:
             named = self._read_tail()

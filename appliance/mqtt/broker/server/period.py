@@ -70,7 +70,7 @@ class Period:
         self._discovery_prefix = node.state.settings.discovery_prefix
         self._tasks: set[asyncio.Task[Any]] = set()
         self.converter = MessageConverter(
-            node, left_out, None, start=self._start, guess=core.entry_clock.guess, has_spools=True
+            node, left_out, None, start=self._start, guess=core.entry_clock.guess, has_other_clocks=True
         )
         self.committer = SpoolingCommitter(
             core,
