@@ -29,6 +29,9 @@ from raftberry.internal.v1 import command_pb2
 Tables = dict[tuple[str, bytes], bytes]
 
 NOW = 1_800_000_000 * 10**9
+LEVELS = (features.OLDEST, features.LEVEL)
+"""The feature levels at which a cluster can run: `Cluster(level=...)`."""
+
 RELEASED_LEVELS = (3, 7, 11, 13, 14, 15, 16, 17)
 """The feature levels of the releases. Each cluster also began at features.FIRST."""
 
