@@ -98,7 +98,7 @@ OUTSIDE = {
     "ingest": {"starlette", "numpy"},
     "tools": {"grpc", "numpy", "openpyxl", "raftberry_grpc"},
     "influxql": {"numpy", "re2", "starlette"},
-    "host": {"systemd", "psutil", "starlette", "zeroconf"},
+    "host": {"systemd", "psutil", "starlette", "urllib3", "zeroconf"},
     # It only preloads cryptography and numpy.
     "daemon": {"raftberry_grpc", "cryptography", "numpy"},
     "container": {"raftberry_grpc"},
