@@ -237,7 +237,6 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "messages_set_aside": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT messages that were set aside")),
     "series_dropped": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT values without a series")),
     "series_protected": _private(CRITICAL, Notify(NODE, "it no longer reports left-out messages of limited users")),
-    "text_not_stored": _private(CRITICAL, Notify(NODE, "it no longer reports text that is not stored")),
     "sensors_mixed": _private(CRITICAL, Notify(NODE, "it no longer reports several devices in one sensor")),
     "probes_moved": _private(CRITICAL, Notify(NODE, "it no longer reports a probe in the series of another")),
     "sender_time_off": _private(WARNING),

@@ -1,4 +1,4 @@
-"""The problems of MQTT in the status: messages set aside, silent filters, stale series and mixed sensors.
+"""The problems of MQTT in the status: messages set aside, silent filters, protected series and mixed sensors.
 
 Loop thread only.
 """
@@ -28,13 +28,9 @@ TOPIC_CHARACTERS_SHOWN_MAX: Final = 120
 SILENT_AFTER_S: Final = 60.0
 """How long a new subscription may stay without a message before the status suspects its filter."""
 
-STALE_MAX: Final = 100
-"""The most series that a problem remembers, which bounds its memory."""
+REFUSALS_MAX: Final = 100
+"""The most refusals that ProtectedSeries remembers, which bounds its memory."""
 
-_NO_VALUE: Final = frozenset(("", "unavailable", "unknown", "none", "null"))
-"""Words by which a device says that it has no value now."""
-
-WORD_CHARACTERS_SHOWN_MAX: Final = 40
 WATCHED_MAX: Final = 10_000
 """The most identifiers that MixedSensors tracks, which bounds its memory."""
 
@@ -151,38 +147,11 @@ class SilentFilters:
         return f"mqtt: no message has come yet from the topics {filters}"
 
 
-class StaleSeries:
-    """The series whose latest value is stale, because the cluster cannot store their text before its upgrade."""
-
-    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._words = RecentEntries[Series, str](STALE_MAX, monotonic_s)
-
-    def add(self, series: Series, word: str) -> None:
-        if word.strip().lower() in _NO_VALUE:
-            return
-        self._words.add(series, word[: WORD_CHARACTERS_SHOWN_MAX + 1])
-
-    def remove(self, series: Series) -> None:
-        self._words.pop(series)
-
-    def clear(self) -> None:
-        self._words.clear()
-
-    def describe(self) -> str:
-        """Return the status text about series that got a text which was not stored, or "" if there are none."""
-        parts = [
-            ("/".join(series), f"got {_shown(word, WORD_CHARACTERS_SHOWN_MAX)}")
-            for series, word in self._words.newest_first()
-        ]
-        listed = first_few(parts)
-        return f"mqtt: the latest value is out of date, because text is not stored: {listed}" if parts else ""
-
-
 class ProtectedSeries:
     """The last series and discovery topics that a limited user tried to change."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._refused = RecentEntries[tuple[str, str], str](STALE_MAX, monotonic_s)
+        self._refused = RecentEntries[tuple[str, str], str](REFUSALS_MAX, monotonic_s)
 
     def add(self, user: str, name: str, reason: str) -> None:
         self._refused.add((user, name[: TOPIC_CHARACTERS_SHOWN_MAX + 1]), reason)
@@ -261,6 +230,6 @@ def first_few(named: Sequence[tuple[str, str]]) -> str:
     return ", ".join(parts)
 
 
-def _shown(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
+def _shown(text: str) -> str:
     """Return a text in quotes, short and without control characters."""
-    return repr(f"{text[:characters_max]}…" if len(text) > characters_max else text)
+    return repr(f"{text[:TOPIC_CHARACTERS_SHOWN_MAX]}…" if len(text) > TOPIC_CHARACTERS_SHOWN_MAX else text)

@@ -18,6 +18,7 @@ from appliance.mqtt.converter import MessageConverter
 from appliance.mqtt.message import Publication
 from appliance.mqtt.source.subscriber import SourceRecorder
 from appliance.state.settings.operations import set_broker
+from raftberry.internal.v1.descriptions_pb2 import SeriesFeed
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import MemoryNode, memory_node, until
@@ -32,6 +33,14 @@ async def ticking_node(**options):
         node.clock.is_running = True
         node.clock.wall_ns = lambda: node.clock.now_ns + time.monotonic_ns() - started_ns
         yield node
+
+
+def predate_feeds(node):
+    """Make the series of a node like those of a store from before the table of feeds."""
+    feeds = node.state.descriptions.feeds
+    for sensor, metric in list(feeds.topics):
+        feeds.put(SeriesFeed(sensor=sensor, metric=metric))
+    feeds.begin(node.state._tables.series.next_ref)
 
 
 async def values_of(node, sensor, metric, **options):

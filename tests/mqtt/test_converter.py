@@ -8,13 +8,12 @@ from unittest.mock import Mock, patch
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.ingest import batch_builder, named_rows
 from appliance.ingest.left_out import LeftOut
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.mqtt.message import Publication
 from appliance.mqtt.messages import lenient_json
-from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
+from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, SetAsideTopics, SilentFilters
 from appliance.mqtt.reading_times import LEAD_NS_MAX, REMEMBERED_MAX, ArrivalTimes, OwnTimes, TimedNumber
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.node.access.tokens import TOKEN_PREFIX
@@ -140,36 +139,6 @@ async def test_numbers_and_text_each_leave_their_own_last_tenth(node) -> None:
 async def test_a_source_without_topics_stores_nothing_from_its_earlier_subscriptions(node) -> None:
     await recorder_for(node, LeftOut(), ()).record([message("attic/temperature", 21.5)])
     assert node.state.series_count == 0
-
-
-async def test_text_is_counted_until_the_cluster_can_store_it(start_node) -> None:
-    node = await start_node(level=features.V0_1)
-    left_out = await recorded(node, message("valve", {"mode": "heat", "t": 20}))
-    assert (node.state.series_count, left_out.counts) == (1, {("mqtt", "text"): 1})
-
-
-async def test_the_status_names_a_series_whose_last_value_was_a_word_that_is_not_stored(start_node) -> None:
-    recorder = recorder_for(await start_node(level=features.V0_1), LeftOut(), ["#"])
-
-    async def problem_after(*modes: str) -> str:
-        await recorder.record([message("valve", {"mode": mode, "name": "hall"}) for mode in modes])
-        return recorder.converter.stale.describe()
-
-    assert "'valve/mode' got 'heat'" in await problem_after("off", "heat")
-    assert not await problem_after("off", "unavailable", "Unknown", "", "nan")
-    assert "'valve/mode' got 'auto'" in await problem_after("auto")
-    recorder.converter.forget()
-    assert not recorder.converter.stale.describe()
-
-
-async def test_the_status_names_few_of_many_series_that_got_a_word(start_node) -> None:
-    recorder = recorder_for(await start_node(level=features.V0_1), LeftOut(), ["#"])
-    for word in ("on", "x\t" + "x" * 1_000):
-        await recorder.record([message(f"valve/{each}", word) for each in range(STALE_MAX + 1)])
-    problem = recorder.converter.stale.describe()
-    assert problem.endswith(f"and {STALE_MAX - 3} more")
-    assert problem.isprintable()
-    assert len(problem) < 700
 
 
 async def test_the_status_names_no_sensor_whose_ids_follow_each_other_or_mix_no_values(node) -> None:

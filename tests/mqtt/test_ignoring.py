@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.ingest.left_out import LeftOut
 from appliance.rpc.methods import ADD_IGNORE_RULE, DELETE_IGNORED_SERIES, PREVIEW_IGNORE_RULE
-from appliance.state.operations import raise_feature_level
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
 from tests.api.harness import serving as serving_api
 from tests.memory_node import memory_node, until
-from tests.mqtt.recording import House
+from tests.mqtt.recording import House, predate_feeds
 from tests.mqtt.test_same_rules import from_a_source, through_the_broker
 
 RULES = [
@@ -77,10 +76,10 @@ async def test_a_rule_deletes_only_the_series_that_mqtt_has_created(send) -> Non
 
 
 @pytest.mark.parametrize("send", [through_the_broker, from_a_source])
-async def test_series_from_before_the_upgrade_are_deleted_on_request(send) -> None:
-    async with memory_node(level=features.V0_2) as node, serving_api(node) as api:
+async def test_series_from_before_the_table_of_feeds_are_deleted_on_request(send) -> None:
+    async with memory_node() as node, serving_api(node) as api:
         await send(node, LeftOut(), [(f"ble/{each}", '{"rssi": -90}') for each in ("gone", "back")])
-        await node.commit(raise_feature_level(features.V0_3))
+        predate_feeds(node)
         await send(node, LeftOut(), [("ble/back", '{"rssi": -91}')])
         await until(lambda: node.state.descriptions.feeds.topics)
         found = await api.call(PREVIEW_IGNORE_RULE, rule={"filter": "ble/#"})

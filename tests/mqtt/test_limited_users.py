@@ -1,19 +1,19 @@
-"""The series that a user with filters may write across an upgrade, and while the table of feeds is full."""
+"""The series that a user with filters may write if they predate the table of feeds, and while that is full."""
 
 from __future__ import annotations
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.origins import FieldType, Origin
 from appliance.names.topic_filters import common_filter
 from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.feeds import feed_bytes
-from appliance.state.operations import delete_series, raise_feature_level
+from appliance.state.operations import delete_series
 from appliance.state.settings.operations import put_users
 from appliance.state.settings.values import MqttUser
-from tests.mqtt.recording import House
+from tests.mqtt.recording import House, predate_feeds
 
 pytestmark = pytest.mark.slow
 
@@ -29,17 +29,14 @@ OTHER = "homeassistant/binary_sensor/zz/config"
 
 
 @pytest.fixture
-def start_house(start_node):
-    async def start(level=features.V0_2):
-        node = await start_node(level=level)
-        await node.commit(put_users(USERS))
-        return House(node)
-
-    return start
+async def house(node):
+    await node.commit(put_users(USERS))
+    return House(node)
 
 
-async def upgrade(house):
-    await house.node.commit(raise_feature_level(features.LEVEL))
+def make_series_old(house):
+    predate_feeds(house.node)
+    house.move()
 
 
 @pytest.mark.parametrize(
@@ -54,13 +51,10 @@ async def upgrade(house):
         (("telegraf/pi/cpu", CPU), ("wall/log", "usage,sensor=telegraf/pi/x value=1\n" + CPU), "pi/cpu.usage"),
     ],
 )  # fmt: skip
-async def test_after_the_upgrade_a_line_changes_no_series_of_another_topic(
-    start_house, fed, forged, name: str
-) -> None:
-    house = await start_house()
+async def test_a_line_changes_no_old_series_of_another_topic(house, fed, forged, name: str) -> None:
     for _ in range(3):
         assert await house.send(fed)
-    await upgrade(house)
+    make_series_old(house)
     assert await house.send(fed)
     before = list(house.node.state.latest("", "", include_text=True))
     for _ in range(3):
@@ -73,7 +67,7 @@ async def test_after_the_upgrade_a_line_changes_no_series_of_another_topic(
     )
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
+@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize("was_limited", [False, True])
 @pytest.mark.parametrize(
     ("user", "topic", "content"),
@@ -88,62 +82,51 @@ async def test_after_the_upgrade_a_line_changes_no_series_of_another_topic(
     ],
 )
 async def test_a_user_goes_on_with_its_own_series(
-    start_house, level: int, was_limited: bool, user, topic, content
+    house, is_old: bool, was_limited: bool, user, topic, content
 ) -> None:
-    house = await start_house(level)
     assert await house.send((topic, content), user=user if was_limited else "")
-    await upgrade(house)
+    if is_old:
+        make_series_old(house)
     for _ in range(3):
         house.move()
         assert await house.send((topic, content), user=user)
-    assert house.write_count("set_feeds") <= 1
+    assert house.write_count("set_feeds") <= 1 + is_old
     assert not house.converter.protected.describe()
 
 
 @pytest.mark.parametrize("sign", ["none", "discovery", "a retained message"])
-async def test_an_old_series_is_adopted_unless_a_message_shows_its_topic(start_house, sign: str) -> None:
-    house = await start_house()
+async def test_an_old_series_is_adopted_unless_a_message_shows_its_topic(house, sign: str) -> None:
     await house.send(("shed/gas", "4"))
     if sign == "discovery":
         await house.send((OTHER, {"stat_t": "shed/gas"}))
     elif sign == "a retained message":
         house.node.state.broker.retained.put(retained_key("shed/gas"), b"4", 1)
-    await upgrade(house)
+    make_series_old(house)
     assert await house.send(("wall/log", "gas,sensor=shed value=7"), user="wall") is (sign == "none")
 
 
-async def test_a_user_loses_an_adopted_series_once_its_topic_sends(start_house) -> None:
-    house = await start_house()
+async def test_a_user_loses_an_adopted_series_once_its_topic_sends(house) -> None:
     forged = "wall/log", "t,sensor=zigbee2mqtt/Freezer value=7"
     await house.send(FREEZER)
-    await upgrade(house)
+    make_series_old(house)
     assert await house.send(forged, user="wall")
     assert await house.send(FREEZER)
     assert not await house.send(forged, user="wall")
 
 
-async def test_a_user_goes_on_with_a_series_of_http_from_before_the_upgrade(start_house) -> None:
-    house = await start_house()
+async def test_a_user_goes_on_with_an_old_series_of_http(house) -> None:
     await house.node.store(
         "pi", "cpu.usage", {1: 3.0}, Origin("cpu", (("host", "pi"),), "usage", FieldType.FLOAT)
     )
-    await upgrade(house)
+    make_series_old(house)
     assert await house.send(("telegraf/pi/cpu", CPU), user="telegraf")
 
 
-async def test_below_its_level_a_line_writes_anywhere_and_no_feed_is_stored(start_house) -> None:
-    house = await start_house()
-    await house.send(("telegraf/pi/cpu", CPU), user="telegraf")
-    assert await house.send(("wall/log", CPU), user="wall")
-    assert not house.node.state.descriptions.records.values
-
-
 async def test_a_full_table_refuses_new_series_until_old_ones_are_deleted(
-    start_house,
+    house,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "FEEDS_BYTES_MAX", 2 * feed_bytes(("a", "t"), "wall/x"))
-    house = await start_house(features.LEVEL)
 
     async def send(user: str, sensors: str) -> list[bool]:
         house.move()

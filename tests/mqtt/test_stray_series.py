@@ -6,7 +6,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance import features
 from appliance.ingest.left_out import LeftOut
 from appliance.ingest.named_rows import NamedRows
 from appliance.node.status import series_problems
@@ -29,19 +28,17 @@ def warning(node: MemoryNode) -> str:
     return "".join(each.text for each in node.status().problems if each.code == "series_limit")
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
-async def test_a_new_sensor_is_stored_after_mqtt_has_dropped_passing_phones(level: int) -> None:
-    async with memory_node(series_max=LIMIT, level=level) as node:
+async def test_a_new_sensor_is_stored_after_mqtt_has_dropped_passing_phones() -> None:
+    async with memory_node(series_max=LIMIT) as node:
         recorder = recorder_for(node, LeftOut(), ["#"], series_max=LIMIT)
         topics = [*map(PHONE.format, range(LIMIT)), "zigbee2mqtt/Cellar"]
         await recorder.record([received(0, 0, topic, b'{"a": 1}') for topic in topics])
-        has_reserve = level >= features.V0_3
-        assert bool(await node.readings("zigbee2mqtt/Cellar", "a")) == has_reserve
-        assert node.state.series_count == LIMIT * 9 // 10 + has_reserve
+        assert await node.readings("zigbee2mqtt/Cellar", "a")
+        assert node.state.series_count == LIMIT * 9 // 10 + 1
         (dropped,) = recorder.converter.problems()
-        assert f"no series was left for {21 - has_reserve} values" in dropped.text
+        assert "no series was left for 20 values" in dropped.text
         assert PHONE.format(LIMIT - 1) in dropped.text
-        assert ("zigbee2mqtt/Cellar" in dropped.text) != has_reserve
+        assert "zigbee2mqtt/Cellar" not in dropped.text
         assert "180 are like 'home/gateway/BTtoMQTT/#'" in warning(node)
         await node.commit(delete_series("home/*", "*"))
         assert (warning(node), recorder.converter.problems()) == ("", [])

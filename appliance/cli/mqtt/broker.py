@@ -12,7 +12,6 @@ from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, changed_field, emit_one
 from appliance.cli.resets import Options, warn_of_resets
 from appliance.cli.warnings import warn_of
-from appliance.errors import ConditionFailed
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
 from appliance.util.addresses import is_loopback, split_address
 from raftberry.v1 import mqtt_pb2
@@ -71,10 +70,6 @@ def on(
     )
     result = _replace(connection, settings)
     state = _await_serving(connection)
-    if acknowledge_alone and not state.settings.acknowledge_alone:
-        raise ConditionFailed(
-            "the broker is on, but without --acknowledge-alone, which the node does not know: upgrade every node"
-        )
     _show(state, output, **result)
     status = state.status
     if not status.serving:

@@ -80,10 +80,8 @@ def _is_repeat(connection: Connection, earlier: mqtt_pb2.MqttUser, added: mqtt_p
     has_filters = ({*earlier.publish}, {*earlier.subscribe}) == ({*added.publish}, {*added.subscribe})
     if has_filters and sys.stdin and not sys.stdin.isatty() and (password := _asked_password()):
         with suppress(ConditionFailed):
-            # An older node keeps the password without comparing it, and its response lacks this field.
-            return _set(
-                connection, [mqtt_pb2.NewMqttUser(user=earlier, expected_password=password)]
-            ).HasField("changed")
+            _set(connection, [mqtt_pb2.NewMqttUser(user=earlier, expected_password=password)])
+            return True
     return False
 
 
@@ -170,11 +168,7 @@ def import_users(connection: Connection, file: BinaryIO, output: str) -> None:
     response = _set(
         connection, [mqtt_pb2.NewMqttUser(user=each, password_hash=hashes[each.name]) for each in users]
     )
-    rows = [
-        _row(each)
-        | {"changed": each.name in response.changed_users if response.HasField("changed") else None}
-        for each in users
-    ]
+    rows = [_row(each) | {"changed": each.name in response.changed_users} for each in users]
     emit(rows, (*COLUMNS, "changed"), output)
     if replaced := [name for name in hashes if name in known]:
         note(f"these users existed, and have the file's password now: {', '.join(replaced)}")

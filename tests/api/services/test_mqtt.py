@@ -6,19 +6,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from appliance import features
 from appliance.api.services.mqtt import MqttService
 from appliance.errors import NoLeader
 from appliance.node.access.passwords import parse_hash
 from appliance.rpc.methods import (
-    GET_BROKER,
-    SET_BROKER,
     SET_MQTT_USERS,
 )
 from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from raftberry.v1 import mqtt_pb2
-from tests.api.harness import Api, serving
+from tests.api.harness import Api
 from tests.memory_node import memory_node
 
 
@@ -26,14 +23,6 @@ async def test_only_the_hash_of_a_password_is_stored(api: Api) -> None:
     await api.call(SET_MQTT_USERS, users=[{"user": {"name": "a"}, "password": b"hush"}])
     assert not any(b"hush" in one.SerializeToString() for one in api.node.operations)
     assert parse_hash(api.node.state.settings.users["a"].password_hash).matches(b"hush")
-
-
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
-async def test_a_form_learns_whether_it_may_offer_to_acknowledge_alone(level: int) -> None:
-    async with memory_node(level=level) as node, serving(node) as api:
-        is_offered = (await api.call(GET_BROKER)).can_acknowledge_alone
-        await api.call(SET_BROKER, settings={"on": True, "acknowledge_alone": is_offered})
-        assert node.state.settings.broker.acknowledges_alone == (level == features.V0_3)
 
 
 async def test_a_node_that_serves_without_a_majority_shows_its_broker_and_deletes_nothing() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.api.services import mqtt_ignore
 from appliance.devices.description import Layer
 from appliance.devices.discovered import discovery_operations
@@ -15,15 +15,14 @@ from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
     DELETE_IGNORED_SERIES,
     GET_IGNORE_PROPOSAL,
-    LIST_IGNORE_RULES,
     PREVIEW_IGNORE_RULE,
     SET_DEVICE,
 )
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.api.harness import Api, serving
-from tests.memory_node import NOW_NS, memory_node
+from tests.api.harness import Api
+from tests.memory_node import NOW_NS
 
 pytestmark = pytest.mark.slow
 
@@ -59,13 +58,6 @@ async def test_a_proposed_rule_keeps_the_regular_device_and_deletes_the_others(
     assert [(each.series_count, each.has_more) for each in answers] == [(4, True), (2, False)]
     assert [metric for _, metric in node.state.series_names(include_text=True)] == ["tempc", "by_http"]
     assert node.state.descriptions.discovery.topics() == [THERMOMETER]
-
-
-async def test_a_cluster_with_an_earlier_version_refuses_rules() -> None:
-    async with memory_node(level=features.V0_2) as node, serving(node) as api:
-        refusal = await api.refusal(ADD_IGNORE_RULE, rule={"filter": "a/#"})
-        assert "ignoring topics needs feature level 13" in refusal.details()
-        assert not (await api.call(LIST_IGNORE_RULES)).rules
 
 
 @pytest.mark.parametrize(

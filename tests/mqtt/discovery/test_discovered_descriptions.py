@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.devices.description import Kind, Layer
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import NotApplied, OutcomeUnknown
@@ -19,11 +19,10 @@ from appliance.mqtt.discovery import keeper
 from appliance.mqtt.discovery.configs import PREFIX, UnreadableConfig
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX, shown_by
 from appliance.mqtt.source.reader import SourceConnector, SourceSettings
-from appliance.state.operations import raise_feature_level
 from appliance.util.mqtt_address import BrokerAddress
 from tests.fuzz.discovery_messages import MESSAGES, describe_message
 from tests.memory_node import memory_node, until
-from tests.mqtt.recording import House, serving
+from tests.mqtt.recording import serving
 from tests.state.descriptions.changes import discover, own_device
 from tests.system.browser.discovered_house import configs, payload_of, states
 
@@ -162,15 +161,10 @@ async def test_waiting_messages_are_bounded(house, monkeypatch: pytest.MonkeyPat
     assert house.left_out.counts["mqtt", METADATA] == 1
 
 
-async def test_descriptions_wait_for_the_upgrade_and_for_a_majority(start_node) -> None:
-    house = House(await start_node(level=features.V0_1))
-    house.node.write_errors += None, NotApplied("no leader"), OutcomeUnknown("no answer")
+async def test_descriptions_wait_for_a_majority(house) -> None:
+    house.node.write_errors += NotApplied("no leader"), OutcomeUnknown("no answer")
     running = asyncio.create_task(house.discovery.run())
     house.discovery.observe(CONFIG, payload_of(SENSOR))
-    for _ in range(20):
-        await asyncio.sleep(0)
-    assert len(house.node.write_errors) == 3
-    await house.node.commit(raise_feature_level(features.V0_2))
     await until(lambda: house.write_count("set_discovery") == 2)
     running.cancel()
     assert house.describe("tank", "level").unit == "L"

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features
 from appliance.mqtt.messages.large_messages import VALUES_MAX
-from appliance.state.operations import raise_feature_level
 from tests.mqtt.discovery.test_discovered_descriptions import CONFIG
 from tests.mqtt.recording import House
 
@@ -16,12 +14,8 @@ def latest(house) -> dict[str, object]:
     return {f"{each.sensor} {each.metric}": each.value for each in found}
 
 
-async def test_the_topic_of_a_trigger_is_stored_when_all_nodes_know_its_marker(start_node) -> None:
-    house = House(await start_node(level=features.V0_2))
+async def test_the_next_node_knows_the_topic_of_a_trigger(house) -> None:
     await house.send((CONFIG, {"atype": "trigger", "t": "button/action"}))
-    assert not house.node.state.descriptions.discovery.of_topic(CONFIG)
-    await house.node.commit(raise_feature_level(features.V0_3))
-    await house.send()
     assert House(house.node).discovery.names("button/action")
 
 

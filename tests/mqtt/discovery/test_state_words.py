@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.devices.description import Description, Kind
-from appliance.mqtt.discovery import keeper
-from appliance.state.operations import raise_feature_level
-from tests.memory_node import until
-from tests.mqtt.recording import House
 
 DOOR = {"stat_t": "a/b", "dev_cla": "door", "pl_on": 22, "pl_off": 23}
 DOOR_TOPIC = "homeassistant/binary_sensor/a/config"
@@ -86,20 +81,3 @@ async def test_words_past_the_limit_are_left_out(house) -> None:
     table = dict.fromkeys(range(2, limits.NUMBER_WORDS_MAX + 3), "word")
     one = await described(house, "sensor", val_tpl=f"{{{{ {table}[value] }}}}")
     assert list(one.all_words) == list(table)[:-1]
-
-
-async def test_words_for_other_numbers_follow_when_all_nodes_know_them(
-    start_node,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(keeper, "BATCH_DELAY_S", 0)
-    house = House(await start_node(level=features.V0_2))
-    await house.send((DOOR_TOPIC, DOOR))
-    running = asyncio.create_task(house.discovery.run())
-    for _ in range(20):
-        await asyncio.sleep(0)
-    assert (house.describe("a", "b").kind, house.describe("a", "b").all_words) == (Kind.STATE, {})
-    await house.node.commit(raise_feature_level(features.V0_3))
-    await until(lambda: house.write_count("set_discovery") == 2)
-    running.cancel()
-    assert house.describe("a", "b").all_words == {22: "open", 23: "closed"}

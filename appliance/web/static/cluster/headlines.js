@@ -117,7 +117,6 @@ const HEADLINES = {
   messages_set_aside: "Some MQTT messages were not stored.",
   series_dropped: "Some MQTT values were not stored, because no series was left.",
   series_protected: "Messages of limited MQTT users were left out.",
-  text_not_stored: "Text from MQTT is not stored.",
   sensors_mixed: "Several devices write to one sensor.",
   probes_moved: "A probe writes to the series of another one.",
   sender_time_off: "The time of an MQTT sender is off by hours.",

@@ -36,12 +36,12 @@ export async function addToken(name, rights) {
 }
 
 /**
- * Switch the broker on, and keep its other settings. A cluster with older nodes cannot acknowledge alone.
+ * Switch the broker on, and keep its other settings.
  * @param {{ alone: boolean }} values of a form with `AloneChoice`
  */
 export async function switchBrokerOn({ alone }) {
   const broker = await call("MqttService/GetBroker");
-  const settings = { ...broker.settings, on: true, acknowledge_alone: alone && broker.can_acknowledge_alone };
+  const settings = { ...broker.settings, on: true, acknowledge_alone: alone };
   await call("MqttService/SetBroker", { settings });
 }
 

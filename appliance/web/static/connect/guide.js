@@ -88,7 +88,7 @@ function LoginForm({ id, program, names, onMade }) {
     const broker = isMqtt ? await call("MqttService/GetBroker") : null;
     return broker?.settings?.on ? null : broker;
   }
-  const asksAlone = useAnswer(brokerIfOff).answer?.can_acknowledge_alone;
+  const asksAlone = useAnswer(brokerIfOff).answer;
   let free = id;
   for (let number = 2; names.includes(free); number += 1) free = `${id}-${number}`;
   /** @param {{ name: string, allTopics: boolean, alone: boolean }} values */

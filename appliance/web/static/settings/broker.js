@@ -13,10 +13,10 @@ import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 
-/** @param {string} title @param {string} submit @param {boolean} alone @param {boolean} [hasChoice] */
-const askAlone = (title, submit, alone, hasChoice = true) =>
+/** @param {string} title @param {string} submit @param {boolean} alone */
+const askAlone = (title, submit, alone) =>
   openDialog(html`<${FormDialog} title=${title} submit=${submit} values=${{ alone }} onSubmit=${switchBrokerOn}>
-    ${hasChoice ? html`<${AloneChoice} />` : html`<p>When every node is upgraded, it can also work with one node left.</p>`}
+    <${AloneChoice} />
   <//>`);
 
 /** @param {boolean} alone */
@@ -30,10 +30,10 @@ function aloneRow(alone) {
 }
 
 /** @param {Proto.GetBrokerResponse} broker */
-function brokerRow({ settings, node, can_acknowledge_alone }) {
+function brokerRow({ settings, node }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
-      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true, can_acknowledge_alone)}>Switch on<//>
+      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true)}>Switch on<//>
     <//>`;
   const text = "All its devices lose their connection. Users and retained messages stay.";
   const onConfirm = () => call("MqttService/SetBroker", { settings: { on: false } });
@@ -95,7 +95,7 @@ export const BrokerSection = section(
   ([broker, { url }, { prefix }]) =>
     html`<ul class="items">
         ${brokerRow(broker)}
-        ${broker.settings?.on && broker.can_acknowledge_alone && aloneRow(broker.settings.acknowledge_alone)}
+        ${broker.settings?.on && aloneRow(broker.settings.acknowledge_alone)}
         ${broker.status?.serving && listRows(broker.status)}
         <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
           <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 from grpc import StatusCode
 
-from appliance import features, limits
+from appliance import limits
 from appliance.errors import NoLeader, OutcomeUnknown
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.server.owner_calls import OwnerCalls
@@ -32,11 +32,9 @@ from tests.memory_node import memory_cluster, until
 
 
 @asynccontextmanager
-async def follower_of_broker(
-    level: int = features.LEVEL,
-) -> AsyncIterator[tuple[Api, BrokerServer, OwnerCalls]]:
+async def follower_of_broker() -> AsyncIterator[tuple[Api, BrokerServer, OwnerCalls]]:
     """Yield the port and the calls of a node that does not serve, and the broker of the one that does."""
-    async with memory_cluster(2, level=level) as nodes:
+    async with memory_cluster(2) as nodes:
         servers, calls = [], []
         for node, other in (nodes, nodes[::-1]):
             me = node.core.me.member_id
@@ -76,11 +74,6 @@ async def test_a_delete_without_an_answer_has_an_unknown_outcome() -> None:
         for method, error in ((LIST_RETAINED, NoLeader), (DELETE_RETAINED, OutcomeUnknown)):
             with pytest.raises(error, match="not answered"):
                 await calls.ask(method, method.request(), time.monotonic_ns())
-
-
-async def test_a_cluster_with_an_older_node_refuses() -> None:
-    async with follower_of_broker(features.V0_2) as (api, _, _):
-        assert "needs feature level 13" in (await api.refusal(LIST_MQTT_CLIENTS)).details()
 
 
 @pytest.mark.parametrize(
