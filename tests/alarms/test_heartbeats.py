@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms.heartbeats import check_interval
 from appliance.errors import InvalidArgument
 from appliance.state.alarms.operations import set_alarm_target
@@ -66,12 +65,19 @@ def test_a_stored_heartbeat_asks_for_no_more_delay_than_ntfy_gives(home: Cluster
     assert [message.delay_s for _, message in home.receiver.taken] == [3 * 86_400]
 
 
-@pytest.mark.parametrize(("level", "restored_from"), [(features.V0_5, 0), (features.V0_4, CLUSTER_ID)])
-async def test_a_cluster_with_a_new_id_replaces_the_warning_of_its_predecessor(level, restored_from):
-    async with memory_node(level=level) as node:
+async def test_a_cluster_with_a_new_id_replaces_the_warning_of_its_predecessor():
+    async with memory_node() as node:
         await node.commit(set_alarm_target(DARK), deadline_ns=None)
         await node.wait()
-        assert bool(node.state.settings.heartbeat_id) == (level == features.V0_5)
-        node.core.me = replace(node.core.me, cluster_id=1, restored_from=restored_from)
+        node.core.me = replace(node.core.me, cluster_id=1)
         await node.wait(DARK.heartbeat_ns + 5 * SECOND_NS)
         assert [one.sequence for one in node.outbox.messages] == ["raftberry-00000000000000ff"] * 2
+
+
+async def test_a_backup_without_the_id_of_heartbeats_gives_that_of_its_cluster():
+    async with memory_node() as node:
+        node.core.me = replace(node.core.me, cluster_id=1, restored_from=CLUSTER_ID)
+        await node.commit(set_alarm_target(DARK), deadline_ns=None)
+        await node.wait()
+        assert node.state.settings.heartbeat_id == CLUSTER_ID
+        assert [one.sequence for one in node.outbox.messages] == ["raftberry-00000000000000ff"]

@@ -5,11 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.alarms.notify.requests import is_firing
 from appliance.alarms.notify.texts import text_of
-from appliance.errors import ConditionFailed
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.settings.operations import delete_address, set_address
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
@@ -162,17 +160,3 @@ def test_a_target_can_do_without_and_then_nothing_is_written(home: Cluster) -> N
     isolate(home, node)
     home.run_for(3 * MINUTE_MS)
     assert (told(home), home.leader.core.state.position.index) == ([], index)
-
-
-def test_nothing_is_told_or_switched_off_below_the_level() -> None:
-    with cluster(consensus=RARE_HEARTBEATS) as made:
-        made.restart(next(iter(made.machines)), level=features.V0_1)
-        made.connect()
-        made.elect(MINUTE_MS)
-        made.run_for(20 * SECOND_MS)
-        submit(made, set_alarm_target(PHONE))
-        with pytest.raises(ConditionFailed, match="upgrade every node"):
-            submit(made, set_alarm_target(replace(PHONE, wants_node_problems=False)))
-        isolate(made, made.followers[0])
-        made.run_for(3 * MINUTE_MS)
-        assert told(made) == []

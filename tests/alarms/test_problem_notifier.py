@@ -70,8 +70,8 @@ def test_a_problem_that_comes_and_goes_for_hours_is_told_three_times():
     node = SimpleNamespace(
         clock=clock,
         me=SimpleNamespace(name="a"),
-        engine=SimpleNamespace(term=1),
-        state=SimpleNamespace(feature_level=0, alarms=SimpleNamespace(targets=targets, node_problems=set())),
+        engine=SimpleNamespace(confirmed_ns=lambda: None, term=1),
+        state=SimpleNamespace(alarms=SimpleNamespace(targets=targets, node_problems=set())),
     )
 
     def send(message, _may_send, done):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms import keeper
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.alarms.notification_queue import (
@@ -14,10 +13,8 @@ from appliance.alarms.notification_queue import (
     RETRY_MIN_NS,
     TargetQueue,
 )
-from appliance.errors import ConditionFailed
 from appliance.model import MemberId
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
-from appliance.state.alarms.rules import LATER_TARGET_KINDS
 from tests.alarms.test_keeper import (
     ALARMS_ONLY,
     FREEZER,
@@ -29,7 +26,7 @@ from tests.alarms.test_keeper import (
     read,
     submit,
 )
-from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster
+from tests.replication.harness import Cluster
 
 REPEATING = replace(FREEZER, for_ns=0, repeat_ns=300 * SECOND_NS)
 REFUSED = Delivery(DeliveryVerdict.FAILED, "the token is wrong", is_permanent=True)
@@ -117,20 +114,3 @@ def test_only_the_same_request_waits_an_hour_after_a_refusal() -> None:
         True,
     ]
     assert [queue.is_free(now_ns, "second") for now_ns in (RETRY_MIN_NS - 1, RETRY_MIN_NS)] == [False, True]
-
-
-def test_a_cluster_with_an_earlier_node_refuses_what_is_new_and_logs_no_failure() -> None:
-    levels = {1: features.LEVEL, 2: features.LEVEL, 3: features.V0_1}
-    with cluster(consensus=RARE_HEARTBEATS, levels=levels) as made:
-        made.elect(MINUTE_MS)
-        made.run_for(11 * SECOND_MS)
-        targets = [set_alarm_target(replace(ALARMS_ONLY, kind=kind)) for kind in LATER_TARGET_KINDS]
-        for operation in (set_alarm(REPEATING), *targets):
-            with pytest.raises(ConditionFailed, match="upgrade every node"):
-                submit(made, operation)
-        made.receiver.answer = lambda *_: REFUSED
-        submit(made, set_alarm_target(replace(ALARMS_ONLY, wants_node_problems=True)))
-        submit(made, set_alarm(replace(FREEZER, for_ns=0)))
-        read(made, -5.0)
-        made.run_for(10 * SECOND_MS)
-        assert made.leader.core.state.alarms.events.by_id[1].notices[0].failure == ""

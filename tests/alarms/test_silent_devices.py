@@ -5,12 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms.silent_devices import SilentDevices
 from appliance.consensus import confirmations
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import broker_pb2, command_pb2
 from raftberry.internal.v1.settings_pb2 import ServingNode
 from tests.alarms.test_keeper import submit
@@ -150,12 +148,9 @@ STORIES = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_upgraded", [False, True], ids=["new", "upgraded after minute 0"])
-async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_never(
-    *, is_upgraded: bool
-) -> None:
+async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_never() -> None:
     numbered = list(enumerate(STORIES.values()))
-    async with memory_node(level=features.V0_2 if is_upgraded else features.V0_3) as node:
+    async with memory_node() as node:
         await node.commit(set_alarm(DEAD))
         for minute in range(45):
             said = [
@@ -163,34 +158,10 @@ async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_ne
             ]
             for reading in filter(None, ", ".join(said).split(", ")):
                 names, _, value = reading.rpartition(" ")
-                await send(node, names, value=float(value), is_from_mqtt=bool(minute) or not is_upgraded)
-            if is_upgraded and not minute:
-                node.core.levels._own = features.V0_3
-                await node.commit(raise_feature_level(features.V0_3))
+                await send(node, names, value=float(value), is_from_mqtt=True)
             await node.wait(MINUTE)
         dead = [sensor.replace("#", str(number)) for number, (_, ringing) in numbered for sensor in ringing]
         assert sorted(events(node)) == [(sensor, True) for sensor in sorted(dead)]
-
-
-@pytest.mark.parametrize("count", [1, 20])
-@pytest.mark.parametrize("is_restarted", [False, True])
-@pytest.mark.parametrize(("metric", "value"), [("availability", 1.0), ("online", 0.0)])
-def test_an_older_series_of_availability_is_a_sign_of_life_until_the_level_rises(
-    metric: str, value: float, count: int, *, is_restarted: bool
-) -> None:
-    home = Home(DEAD, level=features.V0_2)
-
-    def announce() -> list[bool]:
-        readings = [Reading("zigbee2mqtt/F", metric, home.unix_ns + n, value) for n in range(count)]
-        home.commit(write_batch(home.state, readings))
-        return [event.ringing for event in home.wait(SECOND) + home.wait(10 * MINUTE)]
-
-    assert announce() == [True]
-    assert announce() == [False, True]
-    home.raise_level(features.V0_3)
-    if is_restarted:
-        home.reopen()
-    assert announce() == []
 
 
 @pytest.mark.parametrize("is_from_mqtt", [False, True])
@@ -260,13 +231,12 @@ def test_a_heartbeat_is_known_by_its_count_and_its_mean_gap(
     assert home.state.alarms.availability.is_announcement(series, DEAD.for_ns) is not is_heartbeat
 
 
-def test_an_upgrade_keeps_a_heartbeat_and_ends_the_false_alarm_of_an_announcement() -> None:
-    home = Home(DEAD, level=features.V0_2)
+def test_a_firing_announcement_is_revived_and_a_heartbeat_ends_with_its_next_beat() -> None:
+    home = Home(DEAD)
     home.read(1.0, "tele/plug", "LWT")
     beats = [Reading("router", "connected", home.unix_ns - n * MINUTE, 1.0) for n in range(20)]
     home.commit(write_batch(home.state, beats))
     assert {event.sensor for event in home.wait(10 * MINUTE)} == {"tele/plug", "router"}
-    home.raise_level(features.V0_3)
     devices = SilentDevices()
     ringing = list(home.state.alarms.instances.values())
     assert devices.ensure_devices(home.state, ringing, 0)

@@ -1,4 +1,4 @@
-"""Deletes of a span of time that fail, race with writes and with each other, or meet an older feature level."""
+"""Deletes of a span of time that fail, or race with writes and with each other."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import math
 
 import pytest
 
-from appliance import features
 from appliance.api import span_deletes
 from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed, Overloaded
@@ -123,12 +122,11 @@ async def test_deletes_at_once_leave_the_ends_of_the_readings_that_stay(
     assert [one.value for one in latest] == [readings[at] for at in left[-1:]]
 
 
-@pytest.mark.parametrize(("level", "count"), [(features.V0_2, 0), (features.V0_3, 1)])
-async def test_deletes_are_counted_only_from_their_level(level: int, count: int) -> None:
-    async with memory_node(level=level) as node:
+async def test_a_delete_is_counted() -> None:
+    async with memory_node() as node:
         await node.commit(write([1, 5, 9], [1.0, 5.0, 9.0]))
         await delete_span(node, "s", "m", Span(9, 9), deadline_ns=None)
-        assert (await times(node, "m"), node.state.delete_count("s", "m")) == ([1, 5], count)
+        assert (await times(node, "m"), node.state.delete_count("s", "m")) == ([1, 5], 1)
 
 
 @pytest.mark.slow

@@ -6,15 +6,13 @@ import random
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.api import watch_messages
 from appliance.api.columns import MESSAGE_BYTES_TARGET
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.node.reads.watches import AppliedEffects
 from appliance.state import written
 from appliance.state.operations import delete_series
-from appliance.tsdb.encoding.batch_codec import encode_series, encode_times
-from raftberry.internal.v1 import command_pb2
 from raftberry.v1.reading_pb2 import Readings, WatchResponse
 from tests.api.write.writing import WritingNode, random_readings, request_of, rows_of
 from tests.traced_memory import traced_memory
@@ -39,11 +37,10 @@ def singles(count, metric="m"):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 4, 100])
-@pytest.mark.parametrize("level", [0, features.V0_1, features.V0_2])
-def test_each_filter_gets_its_readings(level, count):
-    rng, node, messages = random.Random(count), WritingNode(level), WatchMessages()
+def test_each_filter_gets_its_readings(count):
+    rng, node, messages = random.Random(count), WritingNode(), WatchMessages()
     for _ in range(max(3, 60 // count)):
-        elements = random_readings(rng, count, has_text=level == features.V0_2)
+        elements = random_readings(rng, count)
         entry = applied(node, *elements)
         for prefix, has_text in [("", True), ("", False), ("kä", True), ("s1", False), ("none", True)]:
             wanted = WantedSeries(
@@ -54,20 +51,6 @@ def test_each_filter_gets_its_readings(level, count):
                 for row in rows_of(elements)
                 if row[0].startswith(prefix) and (has_text or type(row[3]) is not str)
             ]
-
-
-def test_a_list_of_an_older_version_is_told():
-    node = WritingNode(features.V0_1)
-    (batch,) = applied(WritingNode(), *singles(3)).effects.readings
-    applied(node, *singles(3))
-    write = command_pb2.WriteListed(
-        count=3,
-        series=encode_series(batch.begins * 2 + 2),
-        times=encode_times(batch.times),
-        values=batch.values,
-    )
-    index = node.cluster.apply(command_pb2.Operation(write_listed=write)).index
-    assert readings_in(WatchMessages().of(AppliedEffects(index, node.effects(index)), ALL)) == singles(3)
 
 
 def test_the_journal_tells_the_readings_of_series_that_were_deleted():

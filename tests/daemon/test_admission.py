@@ -24,12 +24,12 @@ SEED = bytes(32)
 LEVELS = pytest.mark.parametrize(
     ("cluster_level", "reported_level", "is_admitted"),
     [
-        (features.V0_5, 0, True),
-        (features.V0_6, 0, True),
-        (features.V0_7, 0, False),
-        (features.V0_7, features.V0_7, True),
-        (features.V0_7, features.V0_7 + 1, True),
-        (features.V0_7 + 1, features.V0_7, False),
+        (features.FIRST, 0, False),
+        (features.FIRST, features.OLDEST - 1, False),
+        (features.FIRST, features.OLDEST, True),
+        (features.OLDEST, features.OLDEST, True),
+        (features.OLDEST, features.LEVEL, True),
+        (features.LEVEL, features.OLDEST, False),
     ],
 )
 
@@ -82,7 +82,7 @@ async def test_an_invited_machine_must_know_the_level(
 
 
 async def test_a_machine_that_was_admitted_gets_the_same_answer_again() -> None:
-    cluster = Admitting(features.V0_7)
+    cluster = Admitting(features.LEVEL)
     before = cluster.node.configuration
     cluster.node.configuration = replace(before, members=(*before.members, SPARE))
     await cluster.join(0)

@@ -13,14 +13,13 @@ from unittest.mock import patch
 import grpc
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.alarms.problem_notifier import END_AFTER_NS
 from appliance.api.services.backups import BackupService
 from appliance.config.sections import BackupOptions
 from appliance.daemon.backups import folder as backup_folder
 from appliance.daemon.backups import keeper as backup_keeper
 from appliance.daemon.backups.keeper import BackupKeeper
-from appliance.errors import ConditionFailed
 from appliance.node.recovery.last_backup import AHEAD_NS_MAX, REMIND_AFTER_NS, is_overdue, record_backup
 from appliance.problems import PROBLEMS
 from appliance.rpc.methods import (
@@ -37,7 +36,6 @@ from appliance.state.settings import operations
 from appliance.state.settings.backups import BackupSchedule
 from raftberry.internal.v1.settings_pb2 import LastBackup
 from raftberry.v1 import reading_pb2
-from tests.alarms.test_reminders import cluster, submit
 from tests.api.harness import Api, serving
 from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_cluster, memory_node, until
 
@@ -221,12 +219,11 @@ async def test_the_record_of_an_earlier_cluster_id_does_not_count(
         assert (shown.last_unix_nano, shown.is_overdue) == ((NOW_NS, False) if counts else (0, True))
 
 
-@pytest.mark.parametrize(("level", "cluster_id"), [(13, 0), (features.V0_4, CLUSTER_ID)])
-async def test_the_record_gets_the_cluster_id_when_all_nodes_keep_it(level: int, cluster_id: int) -> None:
-    async with memory_node(level=level) as node:
+async def test_the_record_gets_the_cluster_id() -> None:
+    async with memory_node() as node:
         await record_backup(node, NOW_NS)
         assert node.state.settings.last_backup == LastBackup(
-            time_unix_nano=NOW_NS, written_by="", cluster_id=cluster_id
+            time_unix_nano=NOW_NS, written_by="", cluster_id=CLUSTER_ID
         )
 
 
@@ -244,16 +241,3 @@ async def test_every_target_is_told_of_a_lasting_lack_of_backups_and_of_its_end(
         told, ended = (message.note for message in node.outbox.messages)
         assert told.startswith("Node node-1: no fresh backup: ")
         assert ended == "Node node-1: its backups are in order again."
-
-
-def test_a_cluster_with_an_earlier_node_refuses_the_settings() -> None:
-    with cluster(levels={1: features.LEVEL, 2: features.LEVEL, 3: features.V0_2}) as made:
-        made.elect(60_000)
-        made.run_for(1_000)
-        for operation in (
-            operations.set_backup_schedule(None),
-            operations.set_last_backup(LastBackup(time_unix_nano=1)),
-            operations.set_backup_reminder(reminds=False),
-        ):
-            with pytest.raises(ConditionFailed, match="needs feature level 13"):
-                submit(made, operation)

@@ -1,4 +1,4 @@
-"""A card in another board beside a node of an older version, and a card that stays out."""
+"""A card in another board that stays out."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
-import grpc.aio
 import pytest
 
 from appliance.config.load import load
@@ -43,22 +42,6 @@ def put_into_board(card: DataDirectory, other_port: int) -> moved_board.MovedBoa
         trust=SimpleNamespace(peer_credentials=None),
     )
     return moved_board.MovedBoard(cast(Serving, serving), "new", serving.stopped.set)
-
-
-async def test_a_member_that_knows_no_roll_call_is_not_taken_for_dead(card: DataDirectory) -> None:
-    older = grpc.aio.server()
-    board = put_into_board(card, older.add_insecure_port("127.0.0.1:0"))
-    await older.start()
-    calling = asyncio.create_task(board.run())
-    try:
-        advice = await board.confirm()
-    finally:
-        calling.cancel()
-        await asyncio.wait([calling])
-        await older.stop(None)
-    assert "the older version on pi-2" in advice
-    assert "members remove pi-1" in advice
-    assert "recover" not in advice
 
 
 async def test_a_card_that_stays_out_accepts_none_of_its_logins(

@@ -1,32 +1,20 @@
-"""From lines to batches: their order, value types, texts and origins, with cold and warm caches and at old levels."""
+"""From lines to batches: their order, value types, texts and origins, with cold and warm caches."""
 
-import asyncio
 import random
 from unittest.mock import Mock
 
 import pytest
 
-from appliance import features
 from appliance.errors import NoLeader, OutcomeUnknown
 from appliance.ingest.influx.handler import LineCache
 from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.series_lookup import SWITCHES_MAX
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.names.origins import FieldType, Origin
-from appliance.node.membership import new_cluster
-from appliance.state.operations import raise_feature_level
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from tests.ingest.influx import generated_bodies
 from tests.ingest.line_port import THEN, LinePort, line_port
 from tests.memory_node import NOW_NS
-
-BELOW_REFS = 3
-BELOW_BATCHES = 7
-
-
-async def upgrade(node):
-    node.core.levels._own = features.LEVEL
-    await node.commit(raise_feature_level(features.LEVEL))
 
 
 def before_the_next_write(node, act):
@@ -70,17 +58,16 @@ async def outcome_of(port, body):
 @pytest.mark.parametrize(
     ("seed", "count"), [(0, 10), *(pytest.param(seed, 80, marks=pytest.mark.long) for seed in range(2))]
 )
-async def test_caches_and_feature_levels_change_no_answer_and_no_number(seed, count):
+async def test_caches_change_no_answer_and_no_number(seed, count):
     rng = random.Random(seed)
-    async with line_port() as warm, line_port() as cold, line_port(level=BELOW_REFS) as old:
-        for port in (warm, cold, old):
+    async with line_port() as warm, line_port() as cold:
+        for port in (warm, cold):
             await port.node.store("a", "x", {1: 0})
         for _ in range(count):
             body = generated_bodies.body(rng, 1, rng.choice([1, 1, 5, 60]))
             cold.writing._cache = LineCache()
             expected = await outcome_of(warm, body)
             assert await outcome_of(cold, body) == expected, body
-            assert (await outcome_of(old, body))[0] == expected[0], body
 
 
 async def test_a_write_adapts_to_a_series_that_became_one_of_integers_meanwhile(port):
@@ -136,10 +123,9 @@ async def test_a_line_that_was_dated_ahead_is_not_tried_again(port, line, lead_n
 
 
 @pytest.mark.parametrize("line", ["a x=-1", "a x=1i,y=2", 'a x=1,t="on"\na t="off"'])
-@pytest.mark.parametrize("level", [BELOW_BATCHES, features.LEVEL])
-async def test_a_sequence_counts_once_when_its_series_have_become_known(line, level):
+async def test_a_sequence_counts_once_when_its_series_have_become_known(line):
     counts = set()
-    async with line_port(level=level) as port:
+    async with line_port() as port:
         for _ in range(3):
             assert (await port.write(line, producer="p", sequence="1")).status_code == 204
             counts.add(port.node.state.reading_count)
@@ -173,36 +159,13 @@ async def test_the_limit_on_series_of_numbers_refuses_no_text():
         assert await port.texts("a", "t") == ["on"]
 
 
-async def test_text_and_origins_come_when_the_level_rises():
+async def test_text_and_origins_are_stored():
     line = 'climate,room=hall mode="heat",target=21i'
-    async with line_port(level=BELOW_BATCHES) as port:
-        for _ in range(3):
-            answer = await port.write(line)
-            assert (answer.status_code, answer.headers["x-raftberry-left-out"]) == (204, "1")
-        assert port.tallies.left_out.counts == {("http", "text"): 3}
-        await upgrade(port.node)
+    async with line_port() as port:
         assert "x-raftberry-left-out" not in (await port.write(line)).headers
         for field, kind in (("target", FieldType.INTEGER), ("mode", FieldType.STRING)):
             series = port.node.state.find_series("room=hall", f"climate.{field}", is_text=field == "mode")
             assert series.origins == [Origin("climate", (("room", "hall"),), field, kind)]
-
-
-async def test_the_first_write_to_a_new_cluster_waits_for_its_level(monkeypatch):
-    monkeypatch.setattr(new_cluster, "WAIT_S", 1_000)
-    async with line_port(level=features.FIRST) as port:
-        writing = asyncio.create_task(port.write('a t="on"'))
-        for _ in range(100):
-            await asyncio.sleep(0)
-        await upgrade(port.node)
-        await writing
-        assert await port.texts("a", "t") == ["on"]
-
-
-async def test_writes_do_not_wait_for_a_level_that_does_not_rise(monkeypatch):
-    async with line_port(level=features.FIRST) as port:
-        for wait_s in (0.01, 1_000):
-            monkeypatch.setattr(new_cluster, "WAIT_S", wait_s)
-            assert (await port.write("a x=1")).status_code == 204
 
 
 async def test_each_origin_is_sent_once(port):

@@ -1,4 +1,4 @@
-"""Alarms on real nodes in trouble: wrong clocks, failing receivers and leaders, an older version, silent sensors."""
+"""Alarms on real nodes in trouble: wrong clocks, failing receivers and leaders, silent sensors."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from tests.process.support.alarm_steps import (
     wait_settled,
 )
 from tests.process.support.logins import fetch
-from tests.process.support.nodes import Cluster, Node, Program, free_port, wait_for
-from tests.process.support.upgrading import change_program
+from tests.process.support.nodes import Cluster, Node, free_port, wait_for
 from tests.process.support.webhooks import OK, Receiver
 
 YEAR_S = 365 * 86_400
@@ -125,15 +124,3 @@ def test_a_message_arrives_once_if_the_leader_is_killed_after_a_failed_attempt(
     texts(receiver, 1)
     wait_settled(cluster.others(killed)[0])
     assert len(receiver.messages) == 1
-
-
-@pytest.mark.long
-def test_alarms_wait_until_every_node_knows_them(start_cluster, receiver: Receiver) -> None:
-    cluster = start_cluster(program=Program.variant("version_before_alarms"))
-    sense(cluster, -7, "freezer")
-    for node in cluster:
-        assert "feature level" in cluster.command(*FREEZER, status=5).stderr
-        change_program(cluster, node, Program())
-    wait_for("the level to rise", lambda: "feature level" not in set_target(node, receiver.url, status=None))
-    cluster.command(*FREEZER)
-    assert texts(receiver, 1) == ["freezer Temperature is -7, above -10"]

@@ -62,7 +62,6 @@ def descriptions_of(node: Node) -> list[tuple[object, ...]]:
 def test_texts_and_descriptions_come_through_a_crash_a_snapshot_and_a_backup(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    cluster.leader().wait_status("store text", lambda status: status.stores_text)
     rebuilt = cluster.followers()[0]
     texts = write_texts(cluster, range(1, 3_000))
     for metric in ("temperature", "humidity"):

@@ -34,7 +34,7 @@ def write_into_rings(nodes: list[Node]) -> str:
             stub.Write(reading_pb2.WriteRequest(readings=[readings]), timeout=60)
             # A node has stored what it has applied, so the next entry gets a commit of its own.
             assert all(len(readings_of(node.channel, sensor, "m")) == number for node in nodes)
-        # The ring begins with the feature level, and an election drains it.
+        # An election drains the ring.
         return sensor if all(page_of(node, sensor, 2) is not None for node in nodes) else ""
 
     return wait_for("readings in the rings", attempt)

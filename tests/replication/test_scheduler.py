@@ -262,23 +262,6 @@ def test_a_follower_that_has_timed_out_follows_an_idle_leader_again_at_its_first
         assert deaf.core.engine.leader == leader.member.member_id
 
 
-def test_a_follower_that_names_no_commit_index_gets_append_entries_as_heartbeats():
-    """Versions before 0.4 learn only from those that a majority confirms their leader."""
-    with cluster() as made:
-
-        def as_older_version(_sender, _receiver, frame):
-            for kind in ("append_entries_reply", "heartbeat_reply"):
-                if frame.HasField(kind):
-                    getattr(frame, kind).ClearField("commit_index")
-            return False
-
-        made.refuses = as_older_version
-        made.elect()
-        made.sent.clear()
-        made.run_for(1_000)
-        assert frames(made).keys() == {"append_entries", "append_entries_reply"}
-
-
 @pytest.mark.parametrize("event", [Event.KEYS, Event.APPLIED, Event.CONFIRMED, Event.STORAGE])
 def test_an_event_that_wakes_nobody_is_found(event, monkeypatch):
     emit = Scheduler.emit

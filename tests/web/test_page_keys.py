@@ -11,7 +11,6 @@ import httpx
 import pytest
 from starlette.requests import Request
 
-from appliance import features
 from appliance.api.server import ClientServer
 from appliance.node.access.logins import Logins
 from appliance.times.clock import system_clock
@@ -77,12 +76,11 @@ async def test_a_login_without_a_page_key_works_and_keeps_the_first_that_it_sees
         assert await status_of_change(http, "c", KEY) == 200
 
 
-@pytest.mark.parametrize(("level", "is_stored"), [(features.V0_2, False), (features.V0_3, True)])
-async def test_a_cluster_stores_page_keys_from_their_level_on(level, is_stored) -> None:
-    async with memory_node(level=level) as node, browser(node, KEY) as http:
+async def test_a_cluster_stores_page_keys() -> None:
+    async with memory_node() as node, browser(node, KEY) as http:
         assert await status_of_change(http, "a", KEY) == 200
-        assert await status_of_change(http, "b", {}) == (403 if is_stored else 200)
-        assert list(map(bool, page_key_hashes(node))) == [is_stored]
+        assert await status_of_change(http, "b", {}) == 403
+        assert list(map(bool, page_key_hashes(node))) == [True]
 
 
 async def test_the_cookie_of_an_operators_token_mutes_only_with_the_page_key(node) -> None:

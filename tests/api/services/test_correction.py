@@ -1,4 +1,4 @@
-"""CorrectionService at its limits, at an older level, and over roll-ups that only a test can store."""
+"""CorrectionService at its limits, and over roll-ups that only a test can store."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from grpc import StatusCode
 
-from appliance import features, limits
+from appliance import limits
 from appliance.api.services import reading
 from appliance.node.reads.newest import inherited_latest
 from appliance.rpc.methods import (
@@ -20,8 +20,7 @@ from appliance.state import SeriesLatest
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.corrections import Correction
 from appliance.tsdb.query import correcting
-from tests.api.harness import Api, serving
-from tests.memory_node import memory_node
+from tests.api.harness import Api
 from tests.state.corrections.changes import continues, convert, strike
 
 HOUR = 3_600 * 10**9
@@ -55,13 +54,6 @@ async def test_a_continue_begins_with_the_first_reading_that_exists_or_with_the_
     await api.node.commit(drop_readings([("b", "m", 2 * HOUR)]))
     times = [(await add(api, continues(sensor, "old", None))).at_time_unix_nano for sensor in "ab"]
     assert times == [HOUR + 5, HOUR]
-
-
-async def test_a_correction_waits_for_the_feature_level() -> None:
-    async with memory_node(level=features.V0_2) as node, serving(node) as api:
-        await node.store("s", "m", {1: 1.0})
-        error = await api.refusal(ADD_CORRECTION, correction=convert("s", 2).message_fields())
-        assert "a correction needs feature level 13" in error.details()
 
 
 @pytest.mark.parametrize("listed_max", [2, correcting.LISTED_CHAINS_MAX])

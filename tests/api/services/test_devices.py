@@ -3,25 +3,22 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from grpc import aio
 
-from appliance import features, limits
+from appliance import limits
 from appliance.api.services.devices import SERIES_PER_OPERATION
 from appliance.errors import NoLeader
-from appliance.node.membership import new_cluster
 from appliance.rpc.methods import (
     LIST_DESCRIPTIONS,
     LIST_DEVICES,
     SET_DESCRIPTION,
     SET_DEVICE,
 )
-from appliance.state.operations import raise_feature_level, set_series
+from appliance.state.operations import set_series
 from raftberry.v1 import device_pb2
-from tests.api.harness import Api, serving
-from tests.memory_node import memory_node
+from tests.api.harness import Api
 from tests.tsdb.index.test_search import write_lines
 
 
@@ -62,13 +59,3 @@ async def test_a_large_change_is_checked_whole_and_says_how_far_it_came(
     assert {(one.unit, one.room) for one in await described(api)} == {("K", "R")}
     with pytest.raises(aio.AioRpcError, match=f"only the first {SERIES_PER_OPERATION} series were changed"):
         await describe(api, "*", "*", name="N")
-
-
-async def test_a_change_waits_for_the_level_of_a_new_cluster() -> None:
-    async with memory_node(level=features.FIRST) as node, serving(node) as api:
-        await node.store("greenhouse", "temperature", {1: 1.0})
-        with patch.object(
-            new_cluster, "asyncio", sleep=lambda _: node.commit(raise_feature_level(features.LEVEL))
-        ):
-            await set_device(api, "greenhouse", name="Glass house")
-        assert await devices(api) == [("Glass house", "", 1)]

@@ -9,7 +9,6 @@ import grpc
 import pytest
 from msgspec.structs import asdict, replace
 
-from appliance import features
 from appliance.api.services.forwarding import AutoForwardService
 from appliance.forwarding import ForwardStatus
 from appliance.node.status import forwarding
@@ -26,7 +25,7 @@ from appliance.rpc.methods import (
 from appliance.state.settings.forwarding import store_progress
 from appliance.times.nanoseconds import DAY_NS
 from tests.api.harness import Api, serving
-from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, memory_node, until
+from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
 
 CENTRE = {"name": "centre", "url": "https://anna@big.example/hush/write?p=hush", "token": "hush"}
 EXPIRED = ForwardStatus(
@@ -102,15 +101,6 @@ async def test_a_wrong_receiver_is_refused_without_its_secret(owner: Api, wrong:
     refusal = await owner.refusal(START_AUTO_FORWARD, **CENTRE | wrong)
     assert refusal.code() is grpc.StatusCode.INVALID_ARGUMENT
     assert "hush" not in refusal.details()
-
-
-async def test_a_cluster_that_is_not_upgraded_whole_refuses_a_receiver() -> None:
-    async with (
-        memory_node(level=features.V0_7) as node,
-        serving(node, extras=[AutoForwardService(node)]) as api,
-    ):
-        refusal = await api.refusal(START_AUTO_FORWARD, **CENTRE)
-        assert "auto-forward needs feature level 18" in refusal.details()
 
 
 async def test_the_leader_alone_raises_a_stored_stall_and_every_node_shows_the_status() -> None:

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from unittest.mock import patch
-
 import pytest
 from grpc import aio
 
-from appliance import features, limits
-from appliance.node.membership import new_cluster
+from appliance import limits
 from appliance.rpc.methods import REVOKE_TOKEN, SET_TOKEN
-from appliance.state.operations import raise_feature_level
 from tests.api.harness import Api, serving
 from tests.memory_node import memory_node
 
@@ -19,21 +15,6 @@ async def set_token(api: Api, name: str) -> bool:
     return (
         await api.call(SET_TOKEN, name=name, token=f"rbt1_{name:A>64}", rights={"operator": True})
     ).changed
-
-
-async def test_it_needs_the_feature_level() -> None:
-    async with memory_node(level=features.V0_4) as node, serving(node) as api:
-        with pytest.raises(aio.AioRpcError, match="needs feature level 15"):
-            await set_token(api, "a")
-
-
-async def test_it_waits_longer_than_a_write_for_the_last_founder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(new_cluster, "WAIT_S", 0)
-    async with memory_node(level=features.FIRST) as node, serving(node) as api:
-        with patch.object(
-            new_cluster, "asyncio", sleep=lambda _: node.commit(raise_feature_level(features.LEVEL))
-        ):
-            assert await set_token(api, "a")
 
 
 async def test_at_the_limit_of_revoked_tokens_only_present_ones_can_be_repeated(

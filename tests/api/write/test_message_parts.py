@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import groupby
 from unittest.mock import Mock
 
 import pytest
@@ -12,6 +13,7 @@ from hypothesis import strategies as st
 from appliance.api.write.message_parts import PART_BYTES, parts_of
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.access.access import EVERYONE
+from appliance.tsdb.encoding.batch_codec import decode_batch
 from raftberry.v1 import reading_pb2
 from tests.api.write.writing import WritingNode
 
@@ -27,7 +29,7 @@ def request(lengths: list[int]) -> bytes:
 
 
 def stepwise(raw: bytes, check=None):
-    return WritingNode(level=0).convert(raw, Mock(is_limited=True, check_write=check) if check else EVERYONE)
+    return WritingNode().convert(raw, Mock(is_limited=True, check_write=check) if check else EVERYONE)
 
 
 @settings(max_examples=30)
@@ -39,7 +41,8 @@ def test_steps_give_all_elements_of_a_request(lengths: list[int]) -> None:
     assert all(
         len(reading_pb2.WriteRequest.FromString(p).readings) == 1 for p in parts if len(p) > PART_BYTES
     )
-    assert [columns.count for columns in stepwise(raw).write.columns] == lengths
+    series = decode_batch(stepwise(raw).write_batch).batch.series
+    assert [len(list(run)) for _, run in groupby(series.tolist())] == lengths
 
 
 @settings(max_examples=200)

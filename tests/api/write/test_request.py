@@ -11,8 +11,10 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.api.write.elements import sequence_of
-from appliance.errors import ConditionFailed, InvalidArgument, NotApplied
-from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW, decode_columns
+from appliance.errors import InvalidArgument, NotApplied
+from appliance.tsdb.encoding.batch import KIND_MASK
+from appliance.tsdb.encoding.batch_codec import decode_batch
+from appliance.tsdb.encoding.kinds import INTEGER_KIND
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
 from tests.api.write.writing import NOW, WritingNode, delimited
@@ -21,8 +23,7 @@ TIMES = [-5, 0, 2**63 - 1, -(2**63)]
 
 
 def write_operation(raw: bytes) -> command_pb2.Operation:
-    """Return the operation of the first feature level, which has a request's columns by name."""
-    return WritingNode(level=0).convert(raw)
+    return WritingNode().convert(raw)
 
 
 def operation(*readings: reading_pb2.Readings, **fields: str | int) -> command_pb2.Operation:
@@ -34,28 +35,26 @@ def one(**fields: object) -> reading_pb2.Readings:
 
 
 def columns_of(operation: command_pb2.Operation) -> tuple[list[int], list[float]]:
-    decoded = decode_columns(operation.write.columns[0])
-    return decoded.times.tolist(), decoded.values.tolist()
+    batch = decode_batch(operation.write_batch).batch
+    is_integer = batch.series.item(0) & KIND_MASK == INTEGER_KIND
+    return batch.times.tolist(), batch.bits.view("<i8" if is_integer else "<f8").tolist()
 
 
 def test_packed_columns_arrive_as_they_were_sent() -> None:
     got = operation(one(time_unix_nano=TIMES, value=[1.5, -0.0, math.inf, 2.5]), producer_id="p", sequence=3)
     assert columns_of(got) == (TIMES, [1.5, -0.0, math.inf, 2.5])
     assert (got.producer_id, got.sequence) == ("p", 3)
-    assert got.write.columns[0].codec == CODEC_RAW
-    assert not got.write.columns[0].integer
 
 
 def test_integers_stay_integers() -> None:
     got = operation(one(time_unix_nano=[1, 2], int_value=[2**63 - 1, -(2**63)]))
-    assert got.write.columns[0].integer
     assert columns_of(got) == ([1, 2], [2**63 - 1, -(2**63)])
 
 
 def test_nan_is_kept_bit_for_bit() -> None:
     pattern = struct.pack("<Q", 0x7FF8000000000123)
     raw = delimited(1, b"\n\x01s\x12\x01m" + delimited(4, bytes(8)) + delimited(5, pattern))
-    assert write_operation(raw).write.columns[0].values == pattern
+    assert decode_batch(write_operation(raw).write_batch).batch.bits.tobytes() == pattern
 
 
 @pytest.mark.parametrize(
@@ -98,10 +97,8 @@ def test_long_columns_are_encoded_where_they_enter() -> None:
     count = limits.ENCODE_READINGS_MIN
     times, values = list(range(count)), [20.0 + n / 4 for n in range(count)]
     got = operation(one(time_unix_nano=times, value=values))
-    assert got.write.columns[0].codec == CODEC_PCODEC
+    assert got.ByteSize() < 8 * count
     assert columns_of(got) == (times, values)
-    shorter = operation(one(time_unix_nano=times[1:], value=values[1:]))
-    assert shorter.write.columns[0].codec == CODEC_RAW
 
 
 def test_a_single_value_without_time_gets_the_time_of_the_node() -> None:
@@ -144,7 +141,7 @@ def test_an_invalid_reading_is_refused_with_its_field(
 def test_the_largest_request_is_taken() -> None:
     count = limits.READINGS_PER_REQUEST_MAX
     got = operation(one(time_unix_nano=range(count), int_value=[1] * count))
-    assert got.write.columns[0].count == count
+    assert len(columns_of(got)[0]) == count
 
 
 def test_a_request_of_too_many_series_is_refused() -> None:
@@ -175,11 +172,10 @@ def test_a_sequence_needs_a_producer() -> None:
 def test_any_bytes_give_an_operation_or_a_refusal(raw: bytes) -> None:
     try:
         got = write_operation(raw)
-    except (InvalidArgument, ConditionFailed):
+    except InvalidArgument:
         sequence_of(raw)
         return
-    for columns in got.write.columns:
-        decode_columns(columns)
+    decode_batch(got.write_batch)
 
 
 def test_bytes_that_do_not_parse_say_what_was_expected() -> None:

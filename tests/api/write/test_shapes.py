@@ -6,14 +6,14 @@ import random
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.api.write import known_requests, layout
 from appliance.api.write import request as write_request
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, PermissionDenied
 from appliance.node.access.access import EVERYONE
 from appliance.node.reads.watches import AppliedEffects
-from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
+from appliance.state.operations import delete_series, set_series, write_readings
 from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from raftberry.internal.v1.command_pb2 import DeleteReadings, Operation
@@ -176,11 +176,6 @@ def test_the_limits_of_text_are_reached_and_not_passed():
         node.convert(delimited(1, key_of("s", "m") + delimited(7, b"") * 1_000_000))
 
 
-def test_text_is_refused_below_its_feature_level():
-    with pytest.raises(ConditionFailed, match="text needs feature level"):
-        WritingNode(features.V0_1).convert(request_of(single(1), texts("open")))
-
-
 def test_the_key_of_a_series_of_text_does_not_pass_for_names():
     node = WritingNode()
     node.write(request_of(texts("open")))
@@ -235,9 +230,8 @@ def test_the_bytes_after_a_first_reading_are_not_overlooked():
 
 
 @pytest.mark.parametrize("lengths", [[1], [1] * MANY, [2, 1], [1, 3] * MANY])
-@pytest.mark.parametrize("level", [0, features.V0_1])
-def test_a_write_of_an_older_feature_level_is_recognised_as_a_retry(level, lengths):
-    node = WritingNode(level)
+def test_a_write_by_name_is_recognised_in_its_retry_as_a_batch(lengths):
+    node = WritingNode()
     parts = [(f"s{number % 5}", list(range(length))) for number, length in enumerate(lengths)]
     first = write_readings([columns(values, values, sensor) for sensor, values in parts])
     first.producer_id, first.sequence = "p", 1
@@ -246,9 +240,6 @@ def test_a_write_of_an_older_feature_level_is_recognised_as_a_retry(level, lengt
         Readings(sensor=name, metric="m", time_unix_nano=values, value=values) for name, values in parts
     ]
     assert node.write(request_of(*elements, sequence=1)).results[0].is_duplicate
-    if level or len(lengths) != MANY:
-        node.cluster.apply(raise_feature_level(features.V0_2))
-        assert node.write(request_of(*elements, sequence=1)).results[0].is_duplicate
 
 
 def test_a_series_that_is_deleted_between_two_steps_is_given_by_name():
@@ -262,13 +253,12 @@ def test_a_series_that_is_deleted_between_two_steps_is_given_by_name():
     assert key_of("s3", "m") in finish(steps).write_batch.names
 
 
-@pytest.mark.parametrize("level", [features.V0_1, features.V0_2])
-def test_many_runs_are_compressed_in_many_steps(level):
+def test_many_runs_are_compressed_in_many_steps():
     run = range(limits.ENCODE_READINGS_MIN)
     raw = request_of(
         *[Readings(sensor=f"s{one}", metric="m", time_unix_nano=run, value=run) for one in range(MANY)]
     )
-    assert list(WritingNode(level).requests.steps(raw, EVERYONE)).count(None) >= MANY
+    assert list(WritingNode().requests.steps(raw, EVERYONE)).count(None) >= MANY
 
 
 def test_a_series_of_text_keeps_its_spelling_without_the_numbers():

@@ -5,7 +5,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from appliance import features
 from appliance.ingest.left_out import REFUSED, UNREADABLE, Losses
 from appliance.ingest.spool import merger
 from appliance.ingest.spool.spool import WRITE_DELAY_NS
@@ -122,20 +121,15 @@ def test_up_to_8_mib_wait_in_memory(spare_bytes, is_full):
     assert (spool.size_bytes, spool.is_full) == ((8 << 20) - spare_bytes, is_full)
 
 
-@pytest.mark.parametrize("level", [features.V0_3, features.V0_4])
 @in_virtual_time
-async def test_a_merge_has_each_of_its_fields_from_their_level_on(level):
-    async with memory_node(level=level) as node:
+async def test_a_merge_names_the_state_that_it_has_seen_and_its_newest_time():
+    async with memory_node() as node:
         with merging(node, MemorySpoolFile()) as spool:
             index = node.state.position.index
             await merge(spool, record(1.0, source="NAMED"))
             await merge(spool, record(1.0))
     of_broker, wired = (operation.change_broker.spool for operation in node.operations)
-    assert (of_broker.seen_index, wired.seen_index, wired.time_unix_nano) == (
-        index if level >= features.V0_4 else 0,
-        0,
-        NOW_NS if level >= features.V0_3 else 0,
-    )
+    assert (of_broker.seen_index, wired.seen_index, wired.time_unix_nano) == (index, 0, NOW_NS)
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])

@@ -15,8 +15,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
-from appliance.errors import ConditionFailed, OutcomeUnknown, StorageFailed
+from appliance.errors import OutcomeUnknown, StorageFailed
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
@@ -146,12 +145,11 @@ async def test_a_reading_with_an_unknown_kind_of_value_is_counted_and_not_stored
         assert (latest(node), losses.counts) == ([2.0], {UNREADABLE: 1})
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.LEVEL])
-async def test_a_spool_with_nothing_to_store_is_emptied(level: int) -> None:
+async def test_a_spool_with_nothing_to_store_is_emptied() -> None:
     unknown = record(1.0)
     unknown.readings[0].ClearField("value")
     file, losses = file_of(unknown), Losses()
-    async with memory_node(level=level) as node:
+    async with memory_node() as node:
         merger = SpoolMerger(node.core, memory_spool(node.clock, file), losses.add_all, losses.add_all)
         await until(lambda: not file.data)
         merger.stop()
@@ -181,23 +179,14 @@ async def test_a_long_file_with_large_records_is_merged_once_although_it_is_foun
         assert node.state.reading_count == 0
 
 
-@pytest.mark.parametrize("level", [features.FIRST, features.V0_2, features.V0_3])
-async def test_a_healthy_cluster_stores_readings_without_the_file(level: int) -> None:
+async def test_a_healthy_cluster_stores_readings_without_the_file() -> None:
     file = MemorySpoolFile()
-    async with memory_node(level=level) as node:
+    async with memory_node() as node:
         with merging(node, file) as spool:
             spool.add(record(2.0), write_within_ns=1_000 * WRITE_DELAY_NS)
             await until(lambda: spool.is_empty)
         assert (latest(node), file.write_count) == ([2.0], 0)
-        assert node.operations[-1].HasField("change_broker") == (level == features.V0_3)
-
-
-async def test_acknowledging_alone_is_refused_until_all_nodes_are_upgraded() -> None:
-    switches = BrokerSwitches(is_on=True, acknowledges_alone=True)
-    async with memory_node(level=features.V0_2) as node:
-        with pytest.raises(ConditionFailed, match="acknowledging alone needs feature level 13"):
-            await node.commit(set_broker(switches))
-        await node.commit(set_broker(BrokerSwitches(is_on=True)))
+        assert node.operations[-1].HasField("change_broker")
 
 
 async def test_a_failing_disk_makes_nothing_durable_and_fills_the_spool(

@@ -93,10 +93,11 @@ def test_a_token_created_again_with_the_same_name_has_its_new_rights() -> None:
     desk.add("t", read=("*",))
     desk.caller("t").check_read("s", "m")
     desk.revoke("t")
-    desk.add("t", write=("*",))
-    desk.caller("t").check_write("s", "m")
+    again = CreateToken(name="name-t", hash=hash_token("u"), write=("*",))
+    desk.table.apply(command_pb2.Operation(create_token=again), elapsed_ns=0)
+    desk.caller("u").check_write("s", "m")
     with pytest.raises(PermissionDenied):
-        desk.caller("t").check_read("s", "m")
+        desk.caller("u").check_read("s", "m")
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Silent series of alarms on values: in a cluster, before an upgrade, and on recorded readings."""
+"""Silent series of alarms on values: in a cluster, and on recorded readings."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.node.reads import device_series, liveness
 from appliance.node.status import silent_values
 from appliance.replication.status import Problem
@@ -85,18 +84,6 @@ async def test_the_steps_of_a_pass_make_one_message_and_then_nothing_is_written(
         await node.wait(MINUTE_NS)
         assert await notes([node]) == [note]
         assert node.state.position.index == index
-
-
-@in_virtual_time
-async def test_an_older_cluster_only_shows_the_problem_and_watches_a_bridge_as_a_whole() -> None:
-    async with memory_node(level=features.V0_4) as node:
-        await watch_dead(node, "freezer")
-        await node.store("tele/bridge/SENSOR", "ZbReceived.0x1A2B.Power", {NOW_NS: 1.0})
-        await node.commit(set_alarm(Rule("dead", "tele/*", "*", Condition.SILENT, for_ns=HOUR_NS)))
-        await node.store("tele/bridge/SENSOR", "ZbReceived.0x3C4D.Power", {NOW_NS: 1.0})
-        assert await notes([node]) == []
-        assert blind_alarms(node) == ["thaw"]
-        assert [key[2] for key in node.state.alarms.instances if key[0] == "dead"] == [""]
 
 
 @in_virtual_time

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import grpc
 import httpx
 
 from raftberry.v1 import login_pb2, login_pb2_grpc
@@ -14,19 +13,9 @@ CALL = "/api/v1/call/"
 
 
 def new_link(node: Node, *, read_only: bool = False) -> str:
-    """Return a link, as soon as the cluster has the feature level for it."""
     with plain_channel(node.socket) as channel:
-
-        def create() -> str | None:
-            request = login_pb2.CreateLoginRequest(read_only=read_only)
-            try:
-                return str(login_pb2_grpc.LoginServiceStub(channel).CreateLogin(request, timeout=60).link)
-            except grpc.RpcError as error:
-                if "feature level" not in str(error):
-                    raise
-            return None
-
-        return wait_for("the level of logins", create)
+        request = login_pb2.CreateLoginRequest(read_only=read_only)
+        return str(login_pb2_grpc.LoginServiceStub(channel).CreateLogin(request, timeout=60).link)
 
 
 def secret_of(link: str) -> str:

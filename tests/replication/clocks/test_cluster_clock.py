@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from appliance import features
 from appliance.model import MemberId
 from appliance.replication.clocks.cluster_clock import SPOOL_LEAD_NS_MAX
 from appliance.replication.clocks.problems import (
@@ -14,7 +13,6 @@ from appliance.replication.clocks.problems import (
 )
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
-from raftberry.internal.v1 import peer_pb2
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
 from tests.alarms.test_node_problems import told
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster, put
@@ -80,18 +78,6 @@ def test_the_time_goes_on_after_a_power_cut_even_before_an_election(
         assert errors_s(made) == [0] * size
         made.elect(MINUTE_MS)
         assert errors_s(made) == [0] * size
-
-
-def test_the_time_goes_on_after_a_power_cut_while_an_old_version_keeps_it_out_of_checkpoints() -> None:
-    with cluster(levels={3: features.V0_2}, consensus=RARE_HEARTBEATS) as made:
-        made.elect(MINUTE_MS)
-        submit(made, put())
-        made.catch_up()
-        made.machines[MemberId(1)].core.checkpoint(lambda _: None)
-        made.run_for(100)
-        set_clocks(made, -3 * DAY_S)
-        assert made.restart(1).core.state.times.last_ns == 0
-        assert errors_s(made) == [0, 0, 0]
 
 
 @pytest.mark.parametrize("right", [1, 2, 3])
@@ -208,26 +194,6 @@ def test_the_time_goes_on_after_the_stamps_of_a_spool(home: Cluster, lead_ns: in
     clock.note_spooled(clock.wall_ns() + lead_ns)
     home.run_for(5 * SECOND_MS)
     assert errors_s(home) == [lead_ns // SECOND_NS * is_followed] * 3
-
-
-def test_a_follower_of_an_earlier_version_gets_the_correction_to_the_clusters_time(home: Cluster) -> None:
-    old = home.followers[0].member.member_id
-    sample = peer_pb2.ClockSample(wall_unix_nano=home.clock.wall_ns() - DAY_S * SECOND_NS)
-    home.leader.core.on_clock_sample(old, sample)
-    assert home.sent[-1][3].clock_sample.correction_nano == DAY_S * SECOND_NS
-
-
-@pytest.mark.parametrize(("is_synchronized", "error_s"), [(False, -DAY_S), (True, 0)])
-def test_a_leader_of_an_earlier_version_corrects_only_a_clock_that_is_not_synchronized(
-    home: Cluster, is_synchronized: bool, error_s: int
-) -> None:
-    follower = home.followers[0]
-    home.clocks[follower.member.member_id].is_synchronized = is_synchronized
-    behind_ns = -DAY_S * SECOND_NS
-    answer = peer_pb2.ClockSample(wall_unix_nano=home.clock.wall_ns() + behind_ns, correction_nano=behind_ns)
-    follower.core.on_clock_sample(home.leader.member.member_id, answer)
-    assert errors_s(home)[follower.member.number - 1] == error_s
-    assert bool(problems(follower)) != is_synchronized
 
 
 def test_targets_are_told_of_a_wrong_clock_and_of_its_end(home: Cluster) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.model import Position, ValueType
 from appliance.node.hash_comparison import compare_states
 from appliance.replication.integrity.hash_run import HashRun
@@ -192,12 +191,6 @@ async def test_a_node_that_started_anew_waits_only_for_peers_that_compute(
         made.run_for(2_000)
         comparison = await compare_states(restarted, Position(index, 0), made.clock.now_ns)
         assert (comparison.is_running, comparison.own) == (is_running, b"")
-
-
-def test_older_nodes_are_not_told_of_a_skipped_hash() -> None:
-    with cluster(levels={1: features.V0_2}) as made:
-        restart_while_hashing(made)
-        assert not any(frame.state_hash.is_skipped for *_, frame in made.sent)
 
 
 def test_rounds_asked_for_at_once_are_all_answered() -> None:

@@ -1,4 +1,4 @@
-"""What the owner is told of one voter and its copy, and the feature level that a copy holds back."""
+"""What the owner is told of one voter and its copy."""
 
 from __future__ import annotations
 
@@ -7,15 +7,12 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
-from appliance.errors import ConditionFailed
 from appliance.limits import GIB
 from appliance.model import ClusterId, MemberId
 from appliance.node.status.catch_up_problems import catch_up_problems
 from appliance.replication.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.membership import AddLearner, DemoteMember
-from raftberry.internal.v1 import command_pb2
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.alarms.test_node_problems import told
 from tests.alarms.test_problem_notifier import report_own_problems
@@ -168,21 +165,6 @@ def test_an_earlier_member_of_the_same_name_does_not_pass_for_the_join(
     monkeypatch.setattr("appliance.replication.membership.superseding.RETURNED_SHOWN_NS", 0)
     home.run_for(20 * SECOND_MS)
     assert not first.superseding.left_behind()
-
-
-def test_a_level_that_a_member_holds_back_refuses_copies_and_names_that_member() -> None:
-    with cluster(levels={3: features.V0_2}) as made:
-        made.elect()
-        isolate(made, made.machines[MemberId(3)])
-        made.run_for(10 * SECOND_MS)
-        core = made.machines[FIRST].core
-        heard: list[object] = []
-        core.change_members(DemoteMember(COPY), 1 << 62, heard.append)
-        made.run_for(SECOND_MS)
-        assert "start n3, or remove" in str(heard[0])
-        for invite in (command_pb2.CreateInvite(copy=True), command_pb2.CreateInvite(replaces="n3")):
-            with pytest.raises(ConditionFailed, match=f"needs feature level {features.V0_3}"):
-                core.levels.check(command_pb2.Operation(create_invite=invite))
 
 
 async def test_two_voters_with_a_copy_are_told_to_let_it_vote() -> None:

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from appliance import features
 from appliance.model import MemberId, Role
 from appliance.replication.core import NodeCore
 from appliance.replication.scheduler import NEVER
@@ -38,10 +37,10 @@ def core_of(made: Cluster, member: MemberId) -> NodeCore:
     return made.machines[member].core
 
 
-def boot(made: Cluster, *, image: MemoryDisk | None = None, level: int = features.LEVEL) -> None:
+def boot(made: Cluster, *, image: MemoryDisk | None = None) -> None:
     """Cut the Pi's power, and start it without a link, from its own disk or an image."""
     made.machines[PI].disk = image or made.machines[PI].disk
-    made.restart(PI, level=level)
+    made.restart(PI)
     made.run_for(3 * SECOND_MS)
 
 
@@ -108,17 +107,11 @@ def test_the_memory_of_a_boot_is_stored_with_its_first_entries(home: Cluster) ->
 
 
 @pytest.mark.slow
-def test_an_image_from_before_the_upgrade_is_noticed() -> None:
-    with cluster(size=2, levels={PI: features.V0_3}) as made:
+def test_an_image_without_a_record_of_links_is_noticed() -> None:
+    with cluster(size=2) as made:
         make_replica(made)
         image = made.machines[PI].disk.copy()
-        # An earlier release has recorded no link.
         image.peers = None
-        made.machines[PI].disk = image.copy()
-        boot(made)
-        meet(made)
-        assert_follows(made)
-        assert core_of(made, NAS).state.feature_level == features.LEVEL
         write(made, "freezer")
         boot(made, image=image)
         write(made, "boiler", 20)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from appliance.api.convert import status_message
 from appliance.model import Role
@@ -65,11 +64,8 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("is_old", [False, True], ids=["", "0.7.0"])
 @pytest.mark.parametrize(("own", "others", "expected"), CASES.values(), ids=CASES)
-def test_each_member_has_one_state(own, others, expected, is_old):
-    if is_old:
-        own, *others = (replace(status, member_states=()) for status in (own, *others))
+def test_each_member_has_one_state(own, others, expected):
     silent = sorted({"b", "c"} - {status.name for status in others})
     states = judge(own, others, silent)
     assert " ".join(member.state for member in states) == expected

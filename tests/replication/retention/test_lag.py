@@ -155,9 +155,8 @@ def test_a_confirmation_does_not_cover_a_jump_after_the_forecast() -> None:
         assert count(made) == 5
 
 
-@pytest.mark.parametrize("level", [features.V0_1, features.V0_3])
-def test_an_upgraded_store_does_not_trust_the_clock_of_its_first_start(level: int) -> None:
-    with house(level=level) as made:
+def test_an_upgraded_store_does_not_trust_the_clock_of_its_first_start() -> None:
+    with house(level=features.OLDEST) as made:
         checkpoint(made)
         store = made.leader.core.store
         store.commit(StoreBatch(position=made.leader.core.state.position, deletes=[("meta", RETENTION_KEY)]))
@@ -168,7 +167,7 @@ def test_an_upgraded_store_does_not_trust_the_clock_of_its_first_start(level: in
 
 
 def test_a_clock_that_jumps_during_an_upgrade_node_by_node_deletes_nothing() -> None:
-    with house(3, level=features.V0_3) as made:
+    with house(3, level=features.OLDEST) as made:
         set_clocks(made, 5 * YEAR_NS, is_synchronized=True)
         for member in (1, 2, 3):
             run(made)

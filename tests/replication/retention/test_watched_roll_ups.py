@@ -9,7 +9,6 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms.blind_spots import BlindAlarms
 from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
 from appliance.replication.retention import keeper, roll_ups
@@ -58,16 +57,15 @@ def fired(made: Cluster) -> list[float]:
 
 
 @pytest.mark.parametrize("factor", [1, 2])
-@pytest.mark.parametrize(("level", "expected"), [(features.V0_7, []), (features.V0_8, [10])])
-def test_an_excess_within_a_backlog_fires(level: int, expected: list[float], factor: int) -> None:
-    with cluster(1, levels={1: level}) as made:
+def test_an_excess_within_a_backlog_fires(factor: int) -> None:
+    with cluster(1) as made:
         begin(made)
         since = minute(made, 100)
         roll_up(made, since, [1.0])
         if factor != 1:
             submit(made, made.leader, add_correction(convert("s", factor)))
         roll_up(made, since + MINUTE_NS, [2.0, 10 / factor, 20.0, 3.0])
-        assert fired(made) == expected
+        assert fired(made) == [10]
 
 
 @pytest.mark.parametrize(("bad_count", "expected"), [(2, []), (12, [9])])

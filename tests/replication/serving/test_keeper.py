@@ -7,7 +7,6 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.replication.scheduler import NEVER, SLACK_NS
 from appliance.replication.serving.claims import CLAIM_EVERY_NS
 from appliance.replication.serving.interfaces import Duty
@@ -135,26 +134,6 @@ def test_without_an_address_the_broker_returns_to_its_node_after_a_power_cut_of_
     assert (serving_of(world), serving.keeper.duty) == ([serving], Duty(True, 2))
 
 
-@pytest.mark.parametrize("is_mute", [False, True])
-def test_without_an_address_each_leader_names_itself_during_an_upgrade(is_mute: bool) -> None:
-    world = World(3)
-    world.feature_level = features.V0_2
-    for machine in world.machines:
-        machine.is_mute = is_mute
-    world.with_broker()
-    for leader in world.machines:
-        world.leader = leader
-        world.run(0.5)
-        serves_alone(world, leader)
-    cut_off = world.machines[0]
-    cut_off.segment = 1
-    world.run(8)
-    assert cut_off.keeper.duty == Duty(True, 0)
-    cut_off.segment = 0
-    world.run(3)
-    serves_alone(world, leader)
-
-
 @pytest.mark.parametrize("has_address", [False, True])
 def test_a_member_without_a_vote_serves_only_while_no_voter_can(has_address: bool) -> None:
     world = World(3)
@@ -204,14 +183,6 @@ def test_a_node_with_the_brokers_port_stands_in_first(has_address: bool) -> None
         machine.cut_power()
     world.run(12)
     assert serving_of(world) == [with_port]
-
-
-def test_ports_move_nothing_during_an_upgrade() -> None:
-    world = World(3)
-    world.feature_level = features.V0_3
-    [first] = serving_of(world.with_broker())
-    first.keeper.closed_port_count = 1
-    world.run(5, lambda: serves_alone(world, first))
 
 
 def test_a_named_node_serves_without_a_majority_and_stands_in_after_a_restart() -> None:
@@ -478,18 +449,16 @@ def test_a_leader_that_cannot_hold_the_address_leaves_the_broker_to_the_holder()
     assert serving_of(world) == [holder]
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
 @pytest.mark.slow
-def test_a_restored_cluster_serves_without_its_address_and_still_asks_for_it(level: int) -> None:
+def test_a_restored_cluster_serves_without_its_address_and_still_asks_for_it() -> None:
     world = in_new_subnet(3)
-    world.feature_level = level
     former = world.machines[world.machines[0].settings.serving.member_id - 1]
     former.cut_power()
     del world.members[former.me.member_id]
     world.has_stranger = True
     world.run(10)
     serving = serving_of(world)
-    assert [one.keeper.duty.epoch for one in serving] == [3] * (level == features.V0_3)
+    assert [one.keeper.duty.epoch for one in serving] == [3]
     for machine in world.machines:
         machine.has_unit = True
     world.run(10)

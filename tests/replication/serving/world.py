@@ -8,7 +8,6 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Final, cast
 
-from appliance import features
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NotApplied
 from appliance.model import ClusterId, Member, MemberId
@@ -48,9 +47,6 @@ class Machine:
         self.has_link = True
         self.is_filtered = False
         """Whether a firewall cuts it off from its peers, while ARP passes."""
-
-        self.is_mute = False
-        """Whether it sends no claims, as version 0.2.0 with a majority and without an address."""
 
         self.has_unit = True
         self.commit_busy_ns = 0
@@ -143,10 +139,6 @@ class Machine:
     def members(self) -> dict[MemberId, Member]:
         return self.world.members
 
-    @property
-    def feature_level(self) -> int:
-        return self.world.feature_level
-
     def name_of(self, member_id: MemberId) -> str:
         return f"pi-{member_id}"
 
@@ -155,7 +147,7 @@ class Machine:
 
     def send_frame(self, member_id: MemberId, fill: Callable[[peer_pb2.Frame], None]) -> bool:
         other = self.world.machines[member_id - 1]
-        if other.is_running and self.reaches(other) and not self.is_mute:
+        if other.is_running and self.reaches(other):
             frame = peer_pb2.Frame(boot_count=self.boot_count)
             fill(frame)
             arrival_ns = self.world.now_ns + self.world.rng.randrange(2) * STEP_NS
@@ -204,7 +196,6 @@ class World:
 
         self.now_ns = 1_000 * SECOND_NS
         self.log: list[command_pb2.Operation] = []
-        self.feature_level = features.LEVEL
         self.has_stranger = False
         """Whether a machine outside the cluster answers for the address."""
 

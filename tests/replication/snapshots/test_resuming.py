@@ -65,10 +65,10 @@ class Return:
 
 
 @contextmanager
-def returning(options: NodeOptions = OPTIONS, levels: dict[int, int] | None = None) -> Iterator[Return]:
+def returning(options: NodeOptions = OPTIONS) -> Iterator[Return]:
     with (
         pytest.MonkeyPatch.context() as patch,
-        cluster(options=options, levels=levels, consensus=RARE_HEARTBEATS) as made,
+        cluster(options=options, consensus=RARE_HEARTBEATS) as made,
     ):
         patch.setattr(log_sizes, "BUCKET_BYTES", 2_000)
         patch.setattr(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", CHUNK_BYTES)
@@ -137,31 +137,6 @@ def test_a_new_term_discards_what_has_arrived() -> None:
         isolate(back.made, back.made.leader)
         back.made.run_for(MINUTE_MS)
         assert not back.machine.core.receiver.is_receiving
-
-
-def test_a_follower_of_0_6_gets_a_new_transfer_after_a_lost_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Such a follower skips no chunk, and discards what has arrived when the link is lost."""
-    with returning() as back:
-        receiver = back.machine.core.receiver
-        monkeypatch.setattr(receiver, "_is_out_of_order", lambda _incoming, _chunk: False)
-        back.connect()
-        isolate(back.made, back.machine)
-        receiver.abandon()
-        back.finish()
-        assert back.offsets().count(0) == 2
-
-
-def test_a_follower_of_0_6_takes_probes_as_empty_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    with returning() as back:
-        monkeypatch.setattr(back.machine.core.receiver, "_is_out_of_order", lambda _incoming, _chunk: False)
-        back.machine.workers.is_stalled = True
-        back.connect()
-        back.made.run_for(30 * SECOND_MS)
-        chunks = [frame.snapshot_chunk for *_, frame in back.made.sent if frame.HasField("snapshot_chunk")]
-        assert not chunks[-1].data
-        back.machine.workers.is_stalled = False
-        back.finish()
-        assert back.offsets().count(0) == 1
 
 
 def test_a_leader_of_0_6_replaces_the_part_that_outlasted_a_lost_link() -> None:

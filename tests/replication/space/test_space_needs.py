@@ -14,7 +14,7 @@ from tests.memory_node import memory_cluster
 
 # tests/state/broker divides change_broker by its changes. Without any, it needs space.
 NEEDS_SPACE = {
-    *("write", "write_listed", "write_one", "write_batch", "change_broker"),
+    *("write", "write_one", "write_batch", "change_broker"),
     *("put", "set_series", "set_discovery", "set_feeds", "add_origins"),
 }
 DELETES_READINGS = {"delete_series", "delete_listed_series", "delete_readings", "drop_readings"}
@@ -28,7 +28,9 @@ NEITHER = {
     *("turn_alarms", "take_notices", "close_notices", "report_node"),
     *("set_owner_fields", "change_views", "set_prices", "set_device_change", "change_corrections"),
 }
-OPERATIONS = {field.name: Operation(**{field.name: {}}) for field in Operation.DESCRIPTOR.oneofs[0].fields}
+# No node proposes `write_listed`, which only stored logs hold.
+KINDS = [field.name for field in Operation.DESCRIPTOR.oneofs[0].fields if field.name != "write_listed"]
+OPERATIONS = {kind: Operation(**{kind: {}}) for kind in KINDS}
 
 
 def test_every_kind_of_operation_needs_space_frees_it_or_does_neither() -> None:

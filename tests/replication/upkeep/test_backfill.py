@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.replication.integrity import scrub
 from appliance.replication.options import NodeOptions
-from appliance.state.checkpoint import stored_feature_level
+from appliance.state import StateMachine, StateOptions
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS
 from appliance.tsdb.compaction.summarize import check_summaries
@@ -48,35 +49,31 @@ def summaries_of(machine: Machine) -> list[tuple[bytes, bytes]]:
         return found
 
 
-@pytest.mark.parametrize("level", [features.V0_5, features.V0_6])
-def test_an_upgraded_node_stores_its_level_and_then_summaries_and_then_rests(level: int) -> None:
-    with cluster(size=1, levels={1: level}) as made:
-        before = [holds_deviations(key) for key, _ in summaries_of(fill(made))]
-        assert before == ([False] if level == features.V0_6 else [])
-        machine = made.restart(1)
-        store, commit, levels = machine.core.store, machine.core.store.commit, []
+def restart_without_summaries(made: Cluster) -> Machine:
+    machine = fill(made)
+    store = machine.core.store
+    deletes = [("summaries", key) for key, _ in summaries_of(machine)]
+    with store.snapshot() as reader:
+        position = StateMachine.restore(reader, StateOptions()).position
+    store.commit(StoreBatch(position=position, deletes=deletes))
+    return made.restart(1)
 
-        def noting_level(batch: StoreBatch) -> None:
-            with store.snapshot() as reader:
-                levels.append(stored_feature_level(reader))
-            commit(batch)
 
-        store.commit = noting_level
+def test_a_store_without_summaries_gets_them_and_then_rests() -> None:
+    with cluster(size=1) as made:
+        machine = restart_without_summaries(made)
         made.elect()
         assert [holds_deviations(key) for key, _ in summaries_of(machine)] == [True]
-        assert levels[-2:] == [level, features.LEVEL], "a checkpoint, and then the summaries"
-        levels.clear()
-        made.run_for(60_000)
-        assert not levels
+        with patch.object(machine.core.store, "commit") as commit:
+            made.run_for(60_000)
+        assert not commit.called
 
 
 def test_a_store_that_is_short_of_space_gets_no_summaries_until_it_has_room() -> None:
-    with cluster(size=1, levels={1: features.V0_5}) as made:
-        fill(made)
-        machine = made.restart(1)
+    with cluster(size=1) as made:
+        machine = restart_without_summaries(made)
         machine.core.reconfigure(NodeOptions(store_bytes_max=machine.core.store.size_bytes()))
         made.elect()
-        assert machine.core.state.feature_level >= features.V0_6
         assert not summaries_of(machine)
         machine.core.reconfigure(NodeOptions())
         made.run_for(1_000)

@@ -7,7 +7,6 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.consensus import flow, log
 from appliance.limits import MIB
 from appliance.replication import pipeline
@@ -68,13 +67,6 @@ def test_a_return_costs_what_was_missed_unless_the_owner_or_the_quota_limits_the
         back.finish()
         assert back.machine.core.events.counts["installed"] == snapshot_count
         assert all(one.core.housekeeping.sizes.total_bytes < 15_000 for one in back.made.machines.values())
-
-
-@pytest.mark.slow
-def test_the_log_grows_only_after_the_last_node_is_upgraded():
-    with returning(AUTOMATIC, levels={3: features.V0_6}) as back:
-        back.write(40)
-        assert back.leader.housekeeping.sizes.total_bytes < 25_000
 
 
 @pytest.mark.slow
@@ -206,16 +198,6 @@ def test_a_follower_stores_only_so_much_ahead_of_applying_it(monkeypatch):
             assert 8 < core.log.last_index - core.engine.applied_index < 15
         core.scheduler.wake_all()
         back.made.run_for(MINUTE_MS)
-        back.finish()
-
-
-@pytest.mark.slow
-def test_the_log_of_a_transfer_keeps_its_limit_until_the_last_node_is_upgraded():
-    with returning(levels={3: features.V0_6}) as back:
-        back.connect()
-        back.write(40)
-        assert back.leader.housekeeping.sizes.total_bytes < 25_000
-        assert "because the journal.size_max of" in said(back.leader)
         back.finish()
 
 

@@ -8,7 +8,6 @@ from copy import copy
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.replication.writes.group_commit import REQUEST_WAIT_NS_MAX, GroupCommit, Urgency
 from appliance.replication.writes.senders import Connection
 from appliance.state.alarms.operations import set_alarm
@@ -201,15 +200,6 @@ def test_keys_and_readings_without_a_connection_wait_only_for_the_budget(
     house.submit(node, "program", operation)
     house.made.run_for(1_000 + AT_ONCE_MS)
     assert (house.took_ms["program"][0] > 900) == is_spent
-
-
-def test_a_forwarded_write_does_not_wait_below_the_feature_level() -> None:
-    with cluster(levels={1: features.V0_2}) as made:
-        house = House(made)
-        house.become_busy()
-        house.read(made.followers[0], "s")
-        made.run_for(AT_ONCE_MS)
-        assert "s" in house.took_ms
 
 
 def test_a_waiting_write_is_stored_by_the_next_leader(house: House) -> None:

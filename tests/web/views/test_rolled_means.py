@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features
 from appliance.errors import SeriesLimitReached
-from appliance.names.roll_ups import INCREASE_ENDINGS, ROLL_UP_FIGURES, is_roll_up
+from appliance.names.roll_ups import INCREASE_ENDINGS, ROLL_UP_FIGURES
 from appliance.replication.retention import roll_ups
 from appliance.replication.retention.roll_up_refusals import RollUpRefusals
-from appliance.state import StateMachine
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.limit import SeriesLimit
@@ -47,27 +45,14 @@ async def test_mean_and_energy_stay_when_the_readings_go(node, http, sender, wid
     assert after["gaps_ms"] == []
 
 
-@pytest.mark.parametrize(
-    "metric", ["power@1h-Weighted.mean", "gas@1h-Increase.count", "gas@1h-Basis.count", "g@1h-Stddev.mean"]
-)
-def test_below_their_level_the_names_of_later_figures_have_an_unknown_zone(metric: str) -> None:
-    policies = StateMachine().retention.policies
-    assert policies.rolled_from(metric) == (metric, None)
-    assert is_roll_up(metric)
-
-
-@pytest.mark.parametrize(("level", "left"), [(features.V0_2, 39), (features.V0_3, 40)])
-def test_time_means_take_nothing_from_the_allowance(level: int, left: int) -> None:
+def test_time_means_take_nothing_from_the_allowance() -> None:
     limit = SeriesLimit(10)
-    limit.set_feature_level(level)
     limit.add([key_of("plug", "power@1h-Weighted.mean")])
-    assert (limit.exempt_left, limit.roll_ups_left, limit.counted(is_text=False)) == (left, left + 10, 0)
+    assert (limit.exempt_left, limit.roll_ups_left, limit.counted(is_text=False)) == (40, 50, 0)
 
 
-@pytest.mark.parametrize(("level", "fitting_count"), [(13, 0), (features.V0_4, 4)])
-def test_increases_have_an_allowance_of_their_own(level: int, fitting_count: int) -> None:
+def test_increases_have_an_allowance_of_their_own() -> None:
     limit = SeriesLimit(2)
-    limit.set_feature_level(level)
     limit.add(
         [
             key_of(sensor, f"gas{end}")
@@ -76,8 +61,8 @@ def test_increases_have_an_allowance_of_their_own(level: int, fitting_count: int
         ]
     )
     keys = [key_of(sensor, f"gas@1h{ending}") for sensor in "abc" for ending in INCREASE_ENDINGS]
-    limit.check(keys[:fitting_count])
-    limit.add(keys[:fitting_count])
+    limit.check(keys[:4])
+    limit.add(keys[:4])
     assert limit.counted(is_text=False) == 2
     with pytest.raises(SeriesLimitReached):
         limit.check(keys[-1:])
@@ -85,11 +70,11 @@ def test_increases_have_an_allowance_of_their_own(level: int, fitting_count: int
 
 @pytest.mark.slow
 @pytest.mark.parametrize("width", [MINUTE, HOUR])
-async def test_windows_of_an_older_version_get_time_means(node, http, monkeypatch, width: int) -> None:
+async def test_stored_windows_without_time_means_get_them(node, http, monkeypatch, width: int) -> None:
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(width * MS, 0),))))
     await store(node, NAME, kettle())
     with monkeypatch.context() as older:
-        older.setattr(features, "V0_3", features.LEVEL + 1)
+        older.setattr("appliance.replication.retention.roll_ups._capture_time_means", lambda *_: None)
         await roll_up(node, BEGIN + 5 * DAY)
     for day in (6, 7, 8):
         await roll_up(node, BEGIN + day * DAY)
