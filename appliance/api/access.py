@@ -90,12 +90,14 @@ class GatedHandlers(grpc.GenericRpcHandler):
             return handler
         try:
             caller: Caller = _LOCAL
-            if self._access:
+            if self._access and token is Token.OPERATOR:
+                caller = self._access.authorize_operator(
+                    _authorization(handler_call_details), method.removeprefix("/")
+                )
+            elif self._access:
                 # The SDK asks for the endpoints by itself, which must not use up the rate that its program needs.
                 is_counted = method != LIST_ENDPOINTS.path
                 caller = self._access.authorize(_authorization(handler_call_details), is_counted=is_counted)
-            if token is not Token.ANY:
-                caller.check_operator(method.removeprefix("/"))
         except RaftberryError as error:
             return _refusal(error)
         _CALLER.set(caller)

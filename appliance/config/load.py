@@ -147,6 +147,11 @@ class Config(msgspec.Struct, frozen=True):
         return not all(is_loopback(split_address(address, what="address")[0]) for address in addresses)
 
     @property
+    def trusts_everybody(self) -> bool:
+        """Whether anybody who reaches a port without encryption may manage the node."""
+        return self.security.insecure or self.security.trust_loopback
+
+    @property
     def data(self) -> Path:
         """The data directory."""
         return Path(self.storage.data)

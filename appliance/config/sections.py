@@ -193,6 +193,9 @@ class SecurityOptions(Section, frozen=True):
     require_tokens: bool = False
     """Require a token even without TLS. With TLS, one is always required."""
 
+    trust_loopback: bool = False
+    """Let every account of this machine manage a node that asks for no token, as in `raftberry dev`."""
+
 
 class LogOptions(Section, frozen=True):
     """The section [log]."""

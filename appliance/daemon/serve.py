@@ -265,13 +265,20 @@ async def _serving(
     if identity.cluster_id:
         # Also in standby: blank nodes would found a rival cluster with a member that answers as if it had none.
         desk.joined(identity.cluster_id, identity.members, identity.members_version)
+
+    def expects_peers() -> bool:
+        # Without certificates, any account of this machine could pose as a member of a node that has none.
+        return trust.is_secured or config.trusts_everybody or len(directory.identity.members) != 1
+
     serving = Serving(
         config,
         lifecycle.config,
         trust,
         directory,
         desk,
-        PeerServer(config.peer.address, desk.answer, credentials=trust.peer_credentials),
+        PeerServer(
+            config.peer.address, desk.answer, credentials=trust.peer_credentials, expects_peers=expects_peers
+        ),
         lifecycle.rng,
         lifecycle.stopped,
     )
@@ -404,6 +411,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         lambda: core.state.access,
         core.cluster_clock,
         is_token_required=trust.is_token_required,
+        trusts_everybody=config.trusts_everybody,
         knows_tokens=lambda: core.state.configuration.member(core.me.member_id) is not None,
     )
     admission = MemberAdmission(config, core, parts.node, trust)

@@ -115,6 +115,7 @@ async def stand_by(
         lambda: node.state.access,
         system_clock,
         is_token_required=bool(trust and trust.is_token_required),
+        trusts_everybody=config.trusts_everybody,
         knows_tokens=lambda: card is not None,
         is_removed=status.role is Role.REMOVED,
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import Awaitable, Callable
+from typing import Final
 from urllib.parse import unquote
 
 import grpc
@@ -26,6 +27,8 @@ from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
 
+_ALONE: Final = "this node is a cluster of one, and takes no peers before it is opened to the network"
+
 Exchange = Callable[[IncomingLane], Awaitable[None]]
 AnswerReplace = Callable[[peer_pb2.ReplaceRequest], Awaitable[peer_pb2.ReplaceResponse]]
 AnswerRollCall = Callable[[peer_pb2.RollCallRequest], peer_pb2.RollCallResponse | None]
@@ -41,7 +44,10 @@ class PeerServer:
         *,
         credentials: PeerCredentials | None = None,
         options: PeerOptions | None = None,
+        expects_peers: Callable[[], bool] = lambda: True,
     ) -> None:
+        """Create the server. While `expects_peers` is false, it refuses every call and every lane."""
+        self._expects_peers = expects_peers
         self._listen_address = listen_address
         self.answer_found = answer_found
         self.credentials = credentials
@@ -66,11 +72,11 @@ class PeerServer:
     async def start(self) -> None:
         """Bind and serve. `port` is then the bound port (useful if port 0 was asked for)."""
         assert self._server is None
-        handlers: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {
-            "Found": grpc.unary_unary_rpc_method_handler(self._found),
-            "Replace": grpc.unary_unary_rpc_method_handler(self._replace),
-            "RollCall": grpc.unary_unary_rpc_method_handler(self._roll_call),
-            "FetchAuthority": grpc.unary_unary_rpc_method_handler(self._fetch_authority),
+        handlers = {
+            "Found": self._handler(self._found),
+            "Replace": self._handler(self._replace),
+            "RollCall": self._handler(self._roll_call),
+            "FetchAuthority": self._handler(self._fetch_authority),
         }
         service = grpc.method_handlers_generic_handler(SERVICE, handlers)
         server = Server((service,), options=server_options(self.options))
@@ -120,6 +126,16 @@ class PeerServer:
                 "set --peer-address"
             ) from error
         self._port = port
+
+    def _handler(
+        self, answer: Callable[[bytes, Call], Awaitable[bytes]]
+    ) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def answer_peer(data: bytes, context: Call) -> bytes:
+            if not self._expects_peers():
+                await context.abort(grpc.StatusCode.UNAVAILABLE, _ALONE)
+            return await answer(data, context)
+
+        return grpc.unary_unary_rpc_method_handler(answer_peer)
 
     async def _found(self, data: bytes, context: Call) -> bytes:
         try:
@@ -181,7 +197,9 @@ class PeerServer:
         return answer.SerializeToString()
 
     async def _serve_lane(self, lane: IncomingLane) -> None:
-        if self._exchange is None:
+        if not self._expects_peers():
+            lane.end(_ALONE)
+        elif self._exchange is None:
             lane.end("the peer has not joined its cluster yet")
         else:
             await self._exchange(lane)

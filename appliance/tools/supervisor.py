@@ -71,6 +71,7 @@ def node_arguments(plan: NodePlan, founders: Sequence[NodePlan]) -> list[str]:
         *("--web-address", plan.web_address),
         *("--broker-address", plan.broker_address),
         *("--broker-tls-address", plan.broker_tls_address),
+        "--trust-loopback",
         *("--initial-members", members),
     ]
 

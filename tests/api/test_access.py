@@ -99,6 +99,23 @@ async def test_a_method_that_is_not_opened_needs_the_operators_right(secured: Ap
     assert secured.node.operations == []
 
 
+async def test_a_node_without_tokens_takes_operator_calls_only_with_an_operators_token(secured: Api) -> None:
+    node = secured.node
+    async with serving(
+        node, access=Access(lambda: node.state.access, FakeClock(), is_token_required=False)
+    ) as api:
+        opened = {one.path for one in METHODS if one.token is Token.ANY}
+        for path in set(api.server.handlers) - opened:
+            assert await code_of(api, path) is grpc.StatusCode.PERMISSION_DENIED, path
+            assert await code_of(api.using("wall"), path) is grpc.StatusCode.PERMISSION_DENIED, path
+            assert await code_of(api.using("guessed"), path) is grpc.StatusCode.UNAUTHENTICATED, path
+        assert node.operations == []
+        await api.call(WRITE, readings=readings("kitchen"))
+        await api.using("guessed").call(WRITE, readings=readings("hall"))
+        await api.using("operator").call(REVOKE_TOKEN, name="writer")
+    assert len(node.operations) == 3
+
+
 async def test_a_refusal_says_what_is_missing_in_a_rich_status(secured: Api) -> None:
     refusal = await secured.using("writer").refusal(WRITE, readings=readings("kitchen"))
     assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED

@@ -160,10 +160,7 @@ def test_an_operator_may_mute_a_series_and_only_an_owner_a_whole_alarm(house: Ho
         assert {answer.status_code for answer in answers.values()} <= {401, 403, status}
         return {who for who, answer in answers.items() if answer.status_code == status}
 
-    operators = (
-        {"a token", "a token's session"} if house.has_tokens else set(house.others) - {"a read-only login"}
-    )
-    assert allowed(sensor="a") == {"the owner", *operators}
+    assert allowed(sensor="a") == {"the owner", "a token", "a token's session"}
     assert allowed() == allowed(400, sensor="", metric="a") == {"the owner"}
 
 

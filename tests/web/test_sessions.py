@@ -54,7 +54,9 @@ async def role(http):
         (True, "display", None, "read-only", [200, 200, 200, 200, 403, 403], False),
         (True, "owner", None, "owner", [200, 200, 200, 200, 404, 405], True),
         (True, "owner", "anna", "token", [200, 200, 200, 200, 403, 401], False),
-        (False, None, None, None, [200, 200, 200, 200, 404, 401], True),
+        (False, None, None, None, [200, 200, 200, 200, 401, 401], False),
+        (False, None, "anna", None, [200, 200, 200, 200, 403, 401], False),
+        (False, None, "oskar", None, [200, 200, 200, 200, 404, 401], True),
         (False, "display", None, "read-only", [200, 200, 200, 200, 403, 403], False),
     ],
 )

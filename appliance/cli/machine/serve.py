@@ -53,6 +53,12 @@ from appliance.daemon.serve import serve as run_node
     "--insecure", is_flag=True, default=None, help="Allow listening on the network without encryption."
 )
 @click.option(
+    "--trust-loopback",
+    is_flag=True,
+    default=None,
+    help="Let every account of this machine manage the node without a token, as in a trial.",
+)
+@click.option(
     "--log-level",
     type=click.Choice(LOG_LEVELS),
     help="The least important level that is logged.  [default: info]",
@@ -68,6 +74,7 @@ def serve(
     broker_tls_address: str | None,
     initial_members: str | None,
     insecure: bool | None,
+    trust_loopback: bool | None,
     log_level: str | None,
 ) -> int:
     """Run one node in the foreground.
@@ -91,6 +98,7 @@ def serve(
             "broker.tls_address": broker_tls_address,
             "cluster.initial_members": initial_members,
             "security.insecure": insecure,
+            "security.trust_loopback": trust_loopback,
             "log.level": log_level,
         },
     )

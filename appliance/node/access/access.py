@@ -1,6 +1,7 @@
 """Access control: tokens are checked against the state that this node has applied.
 
-Invariant: where tokens are required, a request is refused unless its token is known, not revoked and not expired. A
+Invariant: where tokens are required, a request is refused unless its token is known, not revoked and not expired. An
+operator's call needs a token even where others need none, because every account of a machine reaches its loopback. A
 Caller may do what its token's globs allow, and nothing else. A revocation takes effect when this node applies it:
 long streams call `check` again for each of their messages. Loop thread only. Used by the client API and by the web
 port.
@@ -203,10 +204,15 @@ class Access:
         clock: Clock,
         *,
         is_token_required: bool,
+        trusts_everybody: bool = False,
         knows_tokens: Callable[[], bool] = lambda: True,
         is_removed: bool = False,
     ) -> None:
-        """Take `knows_tokens`, which is false while the node lacks its cluster's state."""
+        """Take `knows_tokens`, which is false while the node lacks its cluster's state.
+
+        With `trusts_everybody`, a node that requires no token takes an operator's calls without one too.
+        """
+        self.trusts_everybody = trusts_everybody and not is_token_required
         self._is_removed = is_removed
         self._knows_tokens = knows_tokens
         self.clock = clock
@@ -221,6 +227,25 @@ class Access:
         """
         if not self._is_token_required:
             return EVERYONE
+        return self._authenticate(authorization, is_counted=is_counted)
+
+    def authorize_operator(self, authorization: str | None, what: str) -> Caller:
+        """Return the caller as `authorize` does, if it may do `what`, which is for operators. Else raise as it does.
+
+        Also raises PermissionDenied.
+        """
+        if self.trusts_everybody:
+            return EVERYONE
+        if not authorization and not self._is_token_required:
+            raise PermissionDenied(
+                f"{what} is for operators: nothing was done. On the node, type the command with `sudo` and without "
+                "--endpoint; a program needs a token, which `sudo raftberry token create NAME --operator` makes"
+            )
+        caller = self._authenticate(authorization, is_counted=True)
+        caller.check_operator(what)
+        return caller
+
+    def _authenticate(self, authorization: str | None, *, is_counted: bool) -> TokenCaller:
         try:
             caller = self._caller_of(authorization)
         except Unauthenticated:
@@ -300,7 +325,9 @@ class Access:
         return caller.may_read_all
 
     def is_operator(self, token: str) -> bool:
-        """Return whether the token has the operator's right now. Does not count as a request."""
+        """Return whether a caller with this token has the operator's right now. Does not count as a request."""
+        if self.trusts_everybody:
+            return True
         try:
             caller = self._caller_of(f"Bearer {token}")
             self.check(caller.record)

@@ -136,6 +136,17 @@ class Sessions:
             raise Unauthenticated(TOKEN_NEEDED)
         return self._access.authorize(f"Bearer {token}")
 
+    def operator(self, request: Request, what: str) -> Caller:
+        """Return the Caller as `caller` does, if it may do `what`, which is for operators."""
+        if not self.is_required and self.login(request) is None:
+            token = self.token(request)
+            if not token and not self._access.trusts_everybody:
+                raise Unauthenticated(OWNER_NEEDED)
+            return self._access.authorize_operator(f"Bearer {token}", what)
+        caller = self.caller(request)
+        caller.check_operator(what)
+        return caller
+
     def viewer(self, request: Request) -> Caller:
         """Return the Caller as `caller` does, but let an anonymous browser on a node without tokens only read."""
         return self.caller(request) if self.is_required or self.login(request) else VIEWER
@@ -171,7 +182,7 @@ class Sessions:
             return False
         if login := self.login(request):
             return not login.read_only
-        return not self.is_required or self._access.is_operator(self.token(request))
+        return self._access.is_operator(self.token(request))
 
     def _needs_no_token(self, request: Request) -> bool:
         return self.login(request) is not None or not self.is_required

@@ -57,9 +57,7 @@ def _caller(request: Request, calls: PageCalls, method: str) -> Caller:
     sessions: Sessions = request.app.state.sessions
     if method == MUTE:
         require_own_page(request)
-        caller = sessions.caller(request)
-        caller.check_operator("muting an alarm")
-        return caller
+        return sessions.operator(request, "muting an alarm")
     if method in calls.for_owners:
         return Everyone(label_of(require_owner(request)))
     if method not in calls.for_readers:
