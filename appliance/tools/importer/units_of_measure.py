@@ -25,6 +25,12 @@ _AFTER_IN: Final = re.compile(r"[ (\[]in ([^\s()\[\]]{1,10})[)\]]?$")
 _IN_SQUARE_BRACKETS: Final = re.compile(r"(.+?)\s*\[\s*([^\[\]]{1,24}?)\s*\]")
 _SIGNS_OF_UNITS: Final = re.compile(r"[/^*°%²³·µ]|[a-zA-Z]-[123]\b")
 _FOLDED_UNITS: Final = frozenset(unit.casefold() for unit in _UNITS if len(unit) > 1)
+_SPELLED_TEXT: Final = """
+    celsius fahrenheit kelvin degree degc degf c f percent pct volt millivolt amp ampere watt kilowatt metre meter
+    millimetre millimeter mile knot litre liter second sec minute hour per pascal hertz unitless
+"""
+_UNIT_WORDS: Final = frozenset((*_SPELLED_TEXT.split(), *map(str.casefold, _UNITS)))
+_BETWEEN_UNITS: Final = re.compile(r"[\s/*·_()\[\]]+|\^-?\d")
 _POWERS: Final = re.compile(r"(?:\^|\*\*)([23])")
 
 _LETTER_AT_END: Final = re.compile(r"(.+?)(?:\s*[(\[\uff08]([A-Z])[)\]\uff09]|,\s*([A-Z]))")
@@ -51,6 +57,12 @@ def known_unit(text: str) -> str:
     """Return the text in its standard spelling if it is a known unit of measure, else ""."""
     unit = unicodedata.normalize("NFKC", text.strip()) if "℃" in text or "℉" in text else text.strip()
     return unit.replace("\u03bc", "µ") if unit.replace("\u03bc", "µ") in _UNITS else ""
+
+
+def spells_unit(text: str) -> bool:
+    """Return whether a text consists of units in any letter case, also spelled out: `KWH`, `Deg C`, `Metres/Second`."""
+    words = list(filter(None, _BETWEEN_UNITS.split(text.casefold())))
+    return bool(words) and all(word in _UNIT_WORDS or word.removesuffix("s") in _UNIT_WORDS for word in words)
 
 
 def is_same_unit(first: str, second: str) -> bool:

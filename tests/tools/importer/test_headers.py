@@ -65,6 +65,23 @@ def test_the_header_is_the_row_with_the_column_of_times(tmp_path: Path, name: st
     ("header", "metrics"),
     [
         ("TOA5,ST,CR1000X,1,OS,P,1,Min\nTIMESTAMP,AirT,SoilT\nTS,Deg C,Deg C\n,Avg,Avg", ["AirT", "SoilT"]),
+        (
+            "Mast 1\nTimestamp,Top,Low,Air\nTS,Metres/Second,Metres/Second,Celsius\n,Avg,Avg,Smp",
+            ["Top", "Low", "Air"],
+        ),
+        ("TimeStamp,Top,Low\nts,ticks,", ["Top", "Low"]),
+        ("timestamp,Air,Wind,Wind\nts,degC,m/s,m/s\n,Smp,Avg,Max", ["Air", "Wind Avg", "Wind Max"]),
+        ("Time,Wind,Wind\n,Avg,Max\nTime,M/S,M/S", ["Wind Avg", "Wind Max"]),
+        ("Date,Roof,Shed\nTime,KWH,Deg C", ["Roof", "Shed"]),
+        ("time,air,soil\nutc,celsius,celsius", ["air", "soil"]),
+        ("Date,Hall,Attic\nTime,Temp (°C),Hum (%)", ["Temp", "Hum"]),
+        ("Time,Hall,Attic\nTime,t,h", ["t", "h"]),
+        ("Time,Hall,Attic,Roof\nTime,t,t,wind", ["Hall t", "Attic t", "wind"]),
+        (
+            ",Hall,,Attic,\n,low,high,low,high\ntime,t,t,t,t",
+            ["Hall low t", "Hall high t", "Attic low t", "Attic high t"],
+        ),
+        ("Logger,Roof\nts,t", ["t"]),
         ("time,air,soil\nUTC,°C,°C", ["air", "soil"]),
         (",Hi,Low,Out\ntime,Temp,Temp,Hum", ["Hi Temp", "Low Temp", "Out Hum"]),
         (",Hall,,Attic\ntime,t,h,t,h", ["Hall t", "Hall h", "Attic t", "Attic h"]),
@@ -102,6 +119,12 @@ def test_an_unclear_zone_is_asked_for_if_the_times_need_it(tmp_path: Path, above
     with pytest.raises(FileRefused, match="--timezone"):
         read(tmp_path, f"{above}\ntime,t\n{ROW}")
     assert read(tmp_path, f"{above}\ntime,t\n{TEN}Z,21.5\n") == {("logger", "t"): ONE}
+
+
+@pytest.mark.parametrize("unit", ["°C", "Celsius"])
+def test_an_abbreviation_in_the_row_of_units_is_not_skipped(tmp_path: Path, unit: str) -> None:
+    with pytest.raises(FileRefused, match="line 2 states the time zone 'CET'"):
+        read(tmp_path, f"time,t\nCET,{unit}\n{ROW}")
 
 
 def test_a_first_reading_with_its_unit_is_no_row_of_units(tmp_path: Path) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from itertools import zip_longest
+from itertools import accumulate, takewhile, zip_longest
 from typing import Final
 
-from appliance.tools.importer.units_of_measure import known_unit
+from appliance.tools.importer.units_of_measure import known_unit, spells_unit
 
 _TIME_WORDS_TEXT: Final = """
     time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
@@ -26,11 +26,15 @@ _MEASURING_WORDS: Final = frozenset(("read", "reading", "measured", "sampled", "
 _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _DATE_FORMAT: Final = re.compile(r"yyyy|mm[-./]yy", re.IGNORECASE)
-_UNIT_OF_TIMES: Final = re.compile(r"(?:UTC|GMT)(?: ?[-+][\d:]{1,5})?|(?i:local time)")
+_UNIT_OF_TIMES: Final = re.compile(r"(?:UTC|GMT)(?: ?[-+][\d:]{1,5})?|local time", re.IGNORECASE)
 _BRACKETED: Final = re.compile(r"\[[^\[\]]*\]|\([^()]*\)")
 
 _ALSO_NAMES: Final = frozenset(("t", "h", "d", "m", "s", "in", "min", "pH", "UV", "uv"))
 """Units that are also usual names of columns."""
+
+_FOLDED_ALSO_NAMES: Final = frozenset((*map(str.casefold, _ALSO_NAMES), "a", "b", "c", "f"))
+
+_SYMBOL_LETTERS_MAX: Final = 2
 
 _KINDS_OF_CHANNELS: Final = frozenset(("Counter", "Analog", "Status"))
 """The words that SMA's inverters write between the names and the units."""
@@ -63,12 +67,35 @@ def names_time_of_reading(name: str) -> bool:
 
 
 def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
+    """Return whether a row below a header is a row of units, although its cell for the times is filled."""
+    if holds_zone_and_units(row, header):
+        return True
+    time_index = next((index for index, name in enumerate(header) if _is_only_time_name(name)), len(row))
+    if (
+        time_index >= len(row)
+        or not row[time_index]
+        or any(cell[:1].isdigit() for cell in row[: time_index + 1])
+    ):
+        return False
+    pairs = list(zip_longest(header, row, fillvalue=""))
+    cells = [cell for name, cell in pairs if cell and not names_time(name)]
+    if any(cell and not name for name, cell in pairs):
+        return False
+    # A symbol below the spelled-out name of the times shows that the other cells are no names, whatever they say.
+    if names_time(row[time_index]) and len(row[time_index]) <= _SYMBOL_LETTERS_MAX < len(header[time_index]):
+        return True
+    units = [cell for cell in cells if spells_unit(cell)]
+    return 2 * len(units) > len(cells) and not {unit.casefold() for unit in units} <= _FOLDED_ALSO_NAMES
+
+
+def _is_only_time_name(name: str) -> bool:
+    return is_plain_time_name(name) or is_plain_time_name(name.casefold())
+
+
+def holds_zone_and_units(row: Sequence[str], header: Sequence[str]) -> bool:
     """Return whether the row below a header is a row of units, with `UTC` or the like for the time column."""
     if len(row) != len(header):
         return False
-    # Campbell's loggers take any text for a unit.
-    if (header[0], row[0]) == ("TIMESTAMP", "TS"):
-        return True
     cells = [cell.strip("[]()") for cell in row if cell]
     if not any(map(_UNIT_OF_TIMES.fullmatch, cells)) or any(cell[:1].isdigit() for cell in cells):
         return False
@@ -146,6 +173,41 @@ def names_above_units(above: Sequence[Sequence[str]], units: Sequence[str]) -> t
         if len(set(longer) - {""}) > len(set(names) - {""}):
             names = longer
     return rows[0][0] or units[0], *names
+
+
+def told_apart(
+    names: Sequence[str], above: Sequence[Sequence[str]], below: Sequence[Sequence[str]]
+) -> tuple[str, ...]:
+    """Join further rows of a header to the names that several columns share, nearest first, until these differ.
+
+    Titles and rows of units are skipped. A title has a label where the header has the name of the times.
+    """
+    time_index = next((index for index, name in enumerate(names) if names_time(name)), 0)
+    stacked = takewhile(
+        lambda row: (
+            not any(row[: time_index + 1]) or any(map(_is_only_time_name, row[time_index : time_index + 1]))
+        ),
+        above,
+    )
+    for row, is_above in (*((row, False) for row in below), *((row, True) for row in stacked)):
+        counts = Counter(names)
+        shared = {
+            index for index, name in enumerate(names) if name and counts[name] > 1 and not names_time(name)
+        }
+        parts = [*row, *[""] * (len(names) - len(row))]
+        if is_above:
+            # A merged cell has its text in its first column only.
+            parts[time_index] = ""
+            parts = list(accumulate(parts, lambda before, cell: cell or before))
+        if units_in(row) or holds_units(row, names):
+            continue
+        longer = [
+            " ".join((part, name) if is_above else (name, part)).strip() if index in shared else name
+            for index, (name, part) in enumerate(zip(names, parts, strict=False))
+        ]
+        if len(set(longer)) > len(counts):
+            names = longer
+    return tuple(names)
 
 
 def joined_names(upper: Sequence[str], lower: Sequence[str]) -> tuple[str, ...] | None:

@@ -32,12 +32,14 @@ from appliance.tools.importer.table.blocks import Row, read_rows
 from appliance.tools.importer.table.header_rows import (
     TIME_WORDS,
     holds_units,
+    holds_zone_and_units,
     is_header_of_units,
     is_only_units,
     joined_names,
     names_above_units,
     names_time,
     stacked_names,
+    told_apart,
     words_of,
 )
 from appliance.tools.importer.table.no_table import no_table
@@ -173,12 +175,13 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
     # A data row whose time cannot be read may even have been taken for the header.
     not_read = [row for row in filled if row[0] <= layout.skipped_lines]
+    units = [row for row in not_read[len(above) :] if row[0] != layout.header_line or is_only_units(row[1])]
     return replace(
         layout,
         header_width=len(dict(filled).get(layout.header_line, ())),
         titles=frozenset(title_text(cells) for _, cells in skipped),
         unread_rows=unread_rows(not_read, filled[len(not_read) :], separator),
-        stated_zone=find_stated_zone(above, skipped[len(above) :]),
+        stated_zone=find_stated_zone(above, units),
         note=layout.note or note_left_out(above, filled[len(above) :], separator),
     )
 
@@ -270,14 +273,20 @@ def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
     if (first := first_reading(rows, header)) is not None:
         note = f"the rows above the header in line {line} are read as its columns"
         return Layout(separator, names, line, rows[first][0] - 1, first, note=note)
-    next_line, below = rows[header + 1]
-    if holds_units(below, row):
-        return Layout(separator, names, line, next_line, header + 1)
-    if header and (joined := joined_names(rows[header - 1][1], names)):
-        return Layout(separator, _trimmed(joined), line, line, header - 1, repeated_names=names)
-    if joined := joined_names(names, below):
-        return Layout(separator, _trimmed(joined), line, next_line, header, repeated_names=names)
-    return Layout(separator, names, line, line, header)
+    next_line, next_row = rows[header + 1]
+    above = [cells for _, cells in reversed(rows[:header])]
+    below = _below_header(rows, header)
+    lower = [cells for _, cells in below if cells != row and not cells[0].startswith("#")]
+    layout = Layout(separator, names, line, line, header)
+    if units := [index for index, (_, cells) in enumerate(below, 1) if holds_units(cells, row)]:
+        layout = replace(layout, skipped_lines=rows[header + units[0]][0], rows_above=header + units[0])
+    elif header and (joined := joined_names(above[0], names)):
+        layout = Layout(separator, _trimmed(joined), line, line, header - 1, repeated_names=names)
+    elif joined := joined_names(names, next_row):
+        layout = Layout(separator, _trimmed(joined), line, next_line, header, repeated_names=names)
+    if (longer := told_apart(layout.names, above, lower)) != layout.names:
+        return replace(layout, names=longer, repeated_names=names)
+    return layout
 
 
 def _first_timed(rows: Sequence[Row]) -> int:
@@ -308,7 +317,7 @@ def _with_units_below(rows: Sequence[Row], separator: str) -> Layout | None:
     if is_header_of_units(nearest, units):
         above = [nearest]
     is_joined = len(above) == 1 and joined_names(nearest, units)
-    if is_joined or holds_units(units, nearest) or not (names := names_above_units(above, units)):
+    if is_joined or holds_zone_and_units(units, nearest) or not (names := names_above_units(above, units)):
         return None
     return Layout(
         separator,
@@ -341,7 +350,7 @@ def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
             break
         if found is not None and not is_title(row) and any(cell[:1].isdigit() for cell in row):
             has_readings = True
-        if found is not None and index == found + 1 and holds_units(row, rows[found][1]):
+        if found is not None and not has_readings and _is_units_of(rows, found, index):
             continue
         if found is not None and row == rows[found][1]:
             # A logger repeats its header at each start. The readings above the repetition count too.
@@ -357,6 +366,16 @@ def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
             found = index
             has_readings = False
     return found
+
+
+def _is_units_of(rows: Sequence[Row], header: int, index: int) -> bool:
+    return index <= header + len(_below_header(rows, header)) and holds_units(rows[index][1], rows[header][1])
+
+
+def _below_header(rows: Sequence[Row], header: int) -> list[Row]:
+    """Return the rows between a header and its first reading that may belong to the header."""
+    near = rows[header + 1 : header + 1 + ROWS_BELOW_HEADER_MAX]
+    return list(takewhile(lambda row: not has_time(row[1]) and not has_number(row[1]), near))
 
 
 def _names_times_below(row: Sequence[str], below: Sequence[Sequence[str]], chosen: set[str]) -> bool:

@@ -68,7 +68,9 @@ def find_stated_zone(above: Sequence[Row], units: Sequence[Row]) -> StatedZone |
         StatedZone(line, cell, _zone(cell))
         for line, cells in units
         for cell in cells
-        if re.fullmatch(_OFFSET, cell) or PLACE.match(cell)
+        if re.fullmatch(f"{_OFFSET}|UTC|GMT", cell, re.IGNORECASE)
+        or PLACE.match(cell)
+        or _is_abbreviation(cell, cells)
     ]
     for index, (line, cells) in enumerate(above):
         below = above[index + 1][1] if index + 1 < len(above) else []
@@ -81,6 +83,10 @@ def find_stated_zone(above: Sequence[Row], units: Sequence[Row]) -> StatedZone |
     if len({one.zone.rule for one in known if one.zone}) > 1:
         return known[-1]._replace(zone=None)
     return next(iter(known or found), None)
+
+
+def _is_abbreviation(cell: str, row: Sequence[str]) -> bool:
+    return cell == row[0] and (cell in _OFFSETS or cell in _AMBIGUOUS)
 
 
 def _statements(line: int, cells: Sequence[str], below: Sequence[str]) -> Iterator[StatedZone]:
