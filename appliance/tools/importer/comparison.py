@@ -28,7 +28,6 @@ from appliance.tools.importer.text_spool import TextSpool
 from raftberry.v1 import correction_pb2, reading_pb2
 from raftberry.v1.reading_pb2 import Correction
 from raftberry_grpc.connection import Connection
-from raftberry_grpc.failures import NotServed
 
 Mask = NDArray[np.bool_]
 Key = tuple[str, str, bool]
@@ -60,8 +59,8 @@ class Comparison:
         self._is_raw = is_raw
         self._corrections: defaultdict[tuple[str, str], list[Correction]] = defaultdict(list)
         if not is_raw:
-            # An older node has no corrections, and a token that may not read cannot compare anyway.
-            with suppress(NotServed, PermissionDenied):
+            # A token that may not read cannot compare anyway.
+            with suppress(PermissionDenied):
                 for part in connection.collect(LIST_CORRECTIONS, correction_pb2.ListCorrectionsRequest()):
                     for one in part.corrections:
                         self._corrections[composed(one.sensor), composed(one.metric)].append(one)

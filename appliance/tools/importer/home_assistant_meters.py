@@ -24,7 +24,6 @@ from appliance.util.shell import shell_command
 from raftberry.v1.correction_pb2 import AddCorrectionRequest, ListCorrectionsRequest
 from raftberry.v1.reading_pb2 import Correction, QueryRequest
 from raftberry_grpc.connection import Connection
-from raftberry_grpc.failures import NotServed
 
 Floats = NDArray[np.float64]
 
@@ -110,7 +109,7 @@ def _correct(
     """Correct the largest step among the imported `values` of a jump's span and the stored ones."""
     sensor, metric = series.sensor, series.metric
     corrected_at: list[int] = []
-    with suppress(PermissionDenied, NotServed):
+    with suppress(PermissionDenied):
         query = QueryRequest(
             sensor=sensor,
             metric=metric,
