@@ -1,4 +1,4 @@
-"""Opens a file as text: compressed or not, in any encoding, and without the zero bytes that a power cut leaves.
+"""Opens a file as text: compressed or not, and without the zero bytes that a power cut leaves.
 
 Invariant: a file that changes while it is read is refused.
 """
@@ -13,7 +13,7 @@ import re
 import zipfile
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, cast
 
@@ -28,23 +28,10 @@ HEAD_BYTES: Final = 4096
 LINE_CHARACTERS_MAX: Final = 1 << 22
 """The greatest length of a line. A longer one is not a row of a table, and would fill the memory."""
 
-FALLBACK_ENCODING: Final = "cp1252"
-"""The encoding that spreadsheets on Windows use. No byte-order mark identifies it."""
-
-_BYTE_ORDER_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
+ENCODING_ADVICE: Final = (
+    "give its encoding, such as --encoding cp1252 for Western Europe, cp1250 for Central Europe, cp1251 for "
+    "Cyrillic, or utf-16"
 )
-
-_ENCODING_NAMES: Final = {
-    "utf-8": "UTF-8",
-    "utf-8-sig": "UTF-8",
-    "utf-16": "UTF-16",
-    "cp1252": "Windows-1252",
-}
 
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 
@@ -68,6 +55,9 @@ BYTE_ORDER_MARK: Final = "\ufeff"
 
 _LEADING_MARKS: Final = re.compile('^(?:\ufeff|ï»¿)+|(?<=^")(?:\ufeff|ï»¿)', re.MULTILINE)
 """Byte-order marks at the start of a line, also as Windows-1252 shows them. Joined files have one for each part."""
+
+_SPACED_BY_ZEROS: Final = re.compile("\0?(?:[^\0]\0){3}")
+"""UTF-16 without a byte-order mark is valid UTF-8. Dropping its zero bytes would garble names."""
 
 _ZERO_RUN: Final = re.compile("\0+")
 ZERO_RUN_MIN: Final = 4
@@ -96,7 +86,6 @@ class OpenText(Struct):
     """A text file that is read from its beginning."""
 
     lines: IO[str]
-    encoding: str
     raw: IO[bytes]
     zero_count: int = 0
     """The number of zero bytes that were left out."""
@@ -154,6 +143,10 @@ class OpenText(Struct):
         """
         if "\0" not in text:
             return text
+        if not self.line_count and not self.zero_count and _SPACED_BY_ZEROS.match(text):
+            raise FileRefused(
+                "line 1 has a zero byte after each letter: give --encoding utf-16-le or utf-16-be"
+            )
         self.zero_count += text.count("\0")
         if not self.drops_cut:
             return text.replace("\0", "")
@@ -181,14 +174,28 @@ def open_bytes(path: Path) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
 def open_text(
     path: Path, encoding: str = "", *, drops_unfinished: bool = False, drops_cut: bool = False
 ) -> Iterator[OpenText]:
-    """Open a file as text. If no encoding is given, use that of the byte-order mark, else UTF-8."""
-    with path.open("rb") as raw:
-        before = _size_and_mtime(raw)
-        content = _decompressed(raw)
-        chosen = encoding or _sniff_encoding(content)
-        with io.TextIOWrapper(content, encoding=chosen, errors=_CUT_CHARACTER) as lines:
-            yield OpenText(lines, chosen, raw, drops_unfinished=drops_unfinished, drops_cut=drops_cut)
-            _check_unchanged(raw, before)
+    """Open a file as text, by default as UTF-8. Raises FileRefused at bytes that are not in that encoding."""
+    try:
+        with path.open("rb") as raw:
+            before = _size_and_mtime(raw)
+            with io.TextIOWrapper(_decompressed(raw), encoding or "utf-8-sig", _CUT_CHARACTER) as lines:
+                yield OpenText(lines, raw, drops_unfinished=drops_unfinished, drops_cut=drops_cut)
+                _check_unchanged(raw, before)
+    except UnicodeError as error:
+        raise wrong_encoding(path, encoding) from error
+
+
+def wrong_encoding(path: Path, encoding: str) -> FileRefused:
+    """Build the error for a file that cannot be decoded. The decoder works in blocks, so the line is searched for."""
+    line = 1
+    with (
+        path.open("rb") as raw,
+        io.TextIOWrapper(_decompressed(raw), encoding or "utf-8", "replace") as lines,
+        suppress(UnicodeError, EOFError, gzip.BadGzipFile, zlib.error),
+    ):
+        while (text := lines.readline(LINE_CHARACTERS_MAX)) and "\ufffd" not in text:
+            line += text.endswith("\n")
+    return FileRefused(f"line {line} is not {encoding_name(encoding)}: {ENCODING_ADVICE}")
 
 
 def head_of(path: Path) -> bytes:
@@ -232,26 +239,14 @@ def _archive_names(path: Path) -> set[str]:
 
 
 def encoding_name(encoding: str) -> str:
-    """Return the display name of a Python codec, such as Windows-1252 for cp1252."""
-    return _ENCODING_NAMES.get(encoding, encoding.upper())
+    """Return the value of --encoding for a message."""
+    return encoding.upper() or "UTF-8"
 
 
 def _decompressed(raw: IO[bytes]) -> IO[bytes]:
     is_gzip = raw.read(2) == b"\x1f\x8b"
     raw.seek(0)
     return cast("IO[bytes]", gzip.GzipFile(fileobj=raw)) if is_gzip else raw
-
-
-def _sniff_encoding(content: IO[bytes]) -> str:
-    """Detect the encoding from a byte-order mark, or UTF-16 from its alternating NUL bytes. The default is UTF-8."""
-    head = content.read(4)
-    content.seek(0)
-    marked = next((encoding for magic, encoding in _BYTE_ORDER_MARKS if head.startswith(magic)), "")
-    if marked or len(head) < 4:
-        return marked or "utf-8"
-    if head[0] and head[2] and not head[1] and not head[3]:
-        return "utf-16-le"
-    return "utf-8"
 
 
 def _check_unchanged(raw: IO[bytes], before: tuple[int, int]) -> None:

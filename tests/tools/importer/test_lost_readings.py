@@ -286,10 +286,27 @@ def test_a_row_of_units_must_not_change(tmp_path: Path) -> None:
     assert len(read(tmp_path, content, left_out=("t",))["logger", "h"]) == 2
 
 
-@pytest.mark.parametrize(("name", "encoding"), [("Zużycie", "cp1250"), ("Мощность", "cp1251")])
-def test_names_in_a_guessed_encoding_get_a_note(tmp_path: Path, name: str, encoding: str) -> None:
-    content = f"time,{name}\n{TEN},1\n".encode(encoding)
-    assert "--encoding" in "".join(read_with_report(tmp_path, content)[1].notes)
-    found, report = read_with_report(tmp_path, content, encoding=encoding)
-    assert (list(found), report.notes) == ([("logger", name)], ())
-    assert not read_with_report(tmp_path, f"time,t (°C)\n{TEN},1\n".encode(encoding))[1].notes
+@pytest.mark.parametrize(
+    ("name", "encoding", "line"),
+    [
+        ("Zużycie", "cp1250", 2),
+        ("Мощность", "cp1251", 2),
+        ("Wärme", "cp1252", 2),
+        ("Wärme", "utf-16", 1),
+        ("Мощность", "utf-16-le", 1),
+        ("Zużycie", "utf-16-be", 1),
+    ],
+)
+def test_another_encoding_than_utf_8_must_be_named(
+    tmp_path: Path, name: str, encoding: str, line: int
+) -> None:
+    content = f"Report\ntime,{name}\n{TEN},1\n".encode(encoding)
+    with pytest.raises(FileRefused, match=f"line {line} .*--encoding"):
+        read_with_report(tmp_path, content)
+    assert read_with_report(tmp_path, content, encoding=encoding)[0] == {("logger", name): [(TEN, 1)]}
+
+
+def test_the_line_in_another_encoding_is_named_far_into_a_file(tmp_path: Path) -> None:
+    content = "time,t,note\n" + f"{TEN},1,\n" * 5_000 + f"{TEN},1,geändert\n"
+    with pytest.raises(FileRefused, match="line 5002 is not UTF-8"):
+        read_with_report(tmp_path, content.encode("cp1252"))

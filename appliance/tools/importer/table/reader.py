@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
+from appliance.tools.importer.opening import OpenText, open_text
 from appliance.tools.importer.refusal import (
     ON_OFF,
     SKIP_BAD,
@@ -56,7 +56,6 @@ HEAD_EMPTY_LINES_MAX: Final = 1 << 21
 """Bounds the memory for a file that starts with nothing but empty lines."""
 
 _FILLED_LINE: Final = re.compile(r"[^\s,;].*")
-_DIFFERS_BY_ENCODING: Final = re.compile(r"[^\x00-\x7f°µ]")
 
 Progress = Callable[[int], None]
 """A callback that gets the number of bytes read so far. It starts again at 0 if the file is read a second time."""
@@ -105,26 +104,7 @@ def read_table(
     """Read a whole file into `collected`. Raise FileRefused if it cannot be read, or can be read in two ways."""
     collected.begin_source()
     source = _TableFile(path, options, file_sensor, now_unix_nano, on_progress, grid)
-    try:
-        return _read_optional(source, collected, options.encoding)
-    except UnicodeDecodeError as error:
-        if options.encoding:
-            raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
-    except UnicodeError as error:
-        raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
-    collected.undo_source()
-    try:
-        report = _read_optional(source, collected, FALLBACK_ENCODING)
-    except UnicodeDecodeError as error:
-        raise FileRefused("it is neither UTF-8 nor Windows-1252: name its --encoding") from error
-    names = (name for plan in report.plans for name in plan.layout.names)
-    if doubtful := next(filter(_DIFFERS_BY_ENCODING.search, names), ""):
-        note = (
-            f"the encoding is a guess: if {quoted(doubtful)} looks wrong, give --encoding, such as cp1250 for "
-            "Central Europe or cp1251 for Cyrillic"
-        )
-        return replace(report, notes=(*report.notes, note))
-    return report
+    return _read_optional(source, collected)
 
 
 def check_is_table(path: Path, options: ImportOptions, grid: Grid) -> None:
@@ -167,10 +147,10 @@ class _TableFile(Struct, frozen=True):
     """The optional columns that any pass has begun to convert."""
 
 
-def _read_optional(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
+def _read_optional(source: _TableFile, collected: Collected) -> TableReport:
     """Read a file. If it is refused with its optional columns, read it again without them."""
     try:
-        return _read_channels(source, collected, encoding)
+        return _read_channels(source, collected)
     except FileRefused as error:
         if not source.optional_names:
             raise
@@ -178,36 +158,36 @@ def _read_optional(source: _TableFile, collected: Collected, encoding: str) -> T
     collected.undo_source()
     options = replace(source.options, skips_optional_columns=True)
     try:
-        report = _read_channels(replace(source, options=options), collected, encoding)
+        report = _read_channels(replace(source, options=options), collected)
     except FileRefused:
         raise refusal from None
     note = f"warning: {listed(map(quoted, sorted(source.optional_names)))} cannot be read: {refusal}"
     return replace(report, notes=(*report.notes, note))
 
 
-def _read_channels(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
+def _read_channels(source: _TableFile, collected: Collected) -> TableReport:
     """Read a file, and read it again if its rows show other channels than its header."""
     try:
-        return _read_whole_lines(source, collected, encoding)
+        return _read_whole_lines(source, collected)
     except FoundTables as found:
         collected.undo_source()
         options = replace(source.options, table_times=found.keys)
-        return _read_channels(replace(source, options=options), collected, encoding)
+        return _read_channels(replace(source, options=options), collected)
     except UnfitTimes as unfit:
         refusal = unfit.refusal
         options = replace(source.options, noted_times=source.options.noted_times | unfit.keys)
     collected.undo_source()
     try:
-        report = _read_whole_lines(replace(source, options=options), collected, encoding)
+        report = _read_whole_lines(replace(source, options=options), collected)
     except FileRefused:
         raise refusal from None
     advice = " --dates decides that" if any("dates" in remedy.changes for remedy in refusal.remedies) else ""
     return replace(report, notes=(*report.notes, f"{refusal}{advice}"))
 
 
-def _read_whole_lines(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
+def _read_whole_lines(source: _TableFile, collected: Collected) -> TableReport:
     """Read a file. If its last line has no line end and cannot be read, read the file again without that line."""
-    reader = _TableReader(source, collected, encoding, drops_unfinished=False)
+    reader = _TableReader(source, collected, drops_unfinished=False)
     try:
         return reader.read()
     except Unreadable as error:
@@ -216,7 +196,7 @@ def _read_whole_lines(source: _TableFile, collected: Collected, encoding: str) -
         refusal = error
     collected.undo_source()
     try:
-        report = _TableReader(source, collected, encoding, drops_unfinished=True).read()
+        report = _TableReader(source, collected, drops_unfinished=True).read()
     except NoTable:
         raise refusal from None
     if not report.row_count:
@@ -244,18 +224,15 @@ class _Conversion:
 
 
 class _TableReader:
-    """Reads one file in one encoding, once or twice."""
+    """Reads one file, once or twice."""
 
-    def __init__(
-        self, source: _TableFile, collected: Collected, encoding: str, *, drops_unfinished: bool
-    ) -> None:
-        """Prepare to read `source` into `collected`. An empty `encoding` is detected from the byte-order mark."""
+    def __init__(self, source: _TableFile, collected: Collected, *, drops_unfinished: bool) -> None:
+        """Prepare to read `source` into `collected`."""
         self.unfinished = ""
         """The last line of the file, if it was reached and has no line end."""
 
         self._source = source
         self._collected = collected
-        self._encoding = encoding
         self._drops_unfinished = drops_unfinished
         self._surveys: dict[Layout, Survey] = {}
         self._zero_count = 0
@@ -286,7 +263,6 @@ class _TableReader:
         block.
         """
         with self._open() as text:
-            self._encoding = text.encoding
             first = _first_layout(text, self._source.options, self._source.grid)
         if self._source.grid and first.header_width:
             # No separator can split a sheet's cell, and its header has empty cells without end.
@@ -308,7 +284,7 @@ class _TableReader:
         notes += [note for converter in converters for note in converter.finish()]
         return TableReport(
             tuple(channel for plan in plans.values() for channel in plan.channels or (plan,)),
-            self._encoding,
+            self._source.options.encoding,
             sum(converter.row_count for converter in converters),
             max(first.rows_above - len(first.unread_rows), 0)
             + sum(survey.rows_left_out for survey in self._surveys.values()),
@@ -320,7 +296,10 @@ class _TableReader:
 
     def _open(self) -> AbstractContextManager[OpenText]:
         return open_text(
-            self._source.path, self._encoding, drops_unfinished=self._drops_unfinished, drops_cut=True
+            self._source.path,
+            self._source.options.encoding,
+            drops_unfinished=self._drops_unfinished,
+            drops_cut=True,
         )
 
     def _read_speculatively(

@@ -61,8 +61,7 @@ ONE: Final = [(TEN, 21.5)]
     ("content", "metric", "readings"),
     [
         pytest.param(gzip.compress(b"time,t\n2026-01-05 10:00,21.5\n"), "t", ONE, id="gzip"),
-        pytest.param("time\tt\n2026-01-05 10:00\t21.5\n".encode("utf-16"), "t", ONE, id="utf-16"),
-        pytest.param("Zeit;Wärme\n05.01.2026 10:00;21,5\n".encode("cp1252"), "Wärme", ONE, id="windows-1252"),
+        pytest.param("time,t\n2026-01-05 10:00,21.5\n".encode("utf-8-sig"), "t", ONE, id="byte-order mark"),
         pytest.param(b"time,t\n\0\0\0\n2026-01-05 10:00,21.5\n", "t", ONE, id="zero bytes"),
         pytest.param("sep=;\ntime;t\n2026-01-05 10:00;21.5\n", "t", ONE, id="sep line"),
         pytest.param("Report of May\n\ntime,t\n,°C\n2026-01-05 10:00,21.5\nTotal,99\n", "t", ONE, id="titles"),
