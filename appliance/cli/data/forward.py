@@ -12,7 +12,6 @@ from typing import Final
 
 import click
 
-from appliance import errors
 from appliance.cli.common import Command, DurationType, note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.time_options import TimeType
@@ -20,8 +19,6 @@ from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.forward.forwarder import Forwarder, Settings
 from appliance.tools.forward.forwarding import INTERVAL_S, Options
 from appliance.tools.forward.keys import ClusterKeys
-from appliance.tools.forward.leader_check import LeaderDuty, OffDuty
-from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
 from appliance.tools.forward.receiver import parse_receiver
 from appliance.tools.forward.source import Selection
 from appliance.tools.forward.status_reports import reporting_status
@@ -89,11 +86,6 @@ def reading_options(command: Command) -> Command:
 @reading_options
 @click.option("--name", help="Name of the stored position.  [default: host and port of URL]")
 @click.option("--once", is_flag=True, help="Stop when all stored readings are sent.")
-@click.option(
-    "--while-leading",
-    is_flag=True,
-    help="Send only while the asked node is the leader. Use this to run the command on every node.",
-)
 @pass_connection
 def forward(
     connection: Connection,
@@ -106,7 +98,6 @@ def forward(
     interval: int,
     name: str | None,
     once: bool,
-    while_leading: bool,
     receiver_ca: Path | None,
 ) -> None:
     """Send all readings, and new ones as they come, to the database at URL in InfluxDB's line protocol.
@@ -125,31 +116,16 @@ def forward(
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="URL") from error
     settings = Settings(receiver, Selection(sensor, metric), tags, as_written)
-    duty = LeaderDuty(connection, connection.endpoints[0], say=note)
-    while True:
-        if while_leading:
-            duty.wait()
-        try:
-            forwarder = Forwarder(
-                connection,
-                settings,
-                Options(start_ns, interval / SECOND_NS, is_once=once),
-                ClusterKeys(connection),
-                name=name,
-                say=note,
-                check_duty=duty.check if while_leading else _no_check,
-            )
-            with _stopping_at_signals(forwarder), reporting_status(connection, forwarder):
-                forwarder.run()
-        except OffDuty:
-            start_ns = None
-        except errors.RaftberryError as error:
-            # A node may fail just after it became the leader, before the forwarding has begun.
-            if once or not while_leading or not is_outage(error):
-                raise
-            wait_for_cluster(connection, error, say=note, check_duty=_no_check)
-        else:
-            return
+    forwarder = Forwarder(
+        connection,
+        settings,
+        Options(start_ns, interval / SECOND_NS, is_once=once),
+        ClusterKeys(connection),
+        name=name,
+        say=note,
+    )
+    with _stopping_at_signals(forwarder), reporting_status(connection, forwarder):
+        forwarder.run()
 
 
 @contextmanager
@@ -181,7 +157,3 @@ def _stopping_at_signals(forwarder: Forwarder) -> Iterator[None]:
         restore()
         if received:
             signal.raise_signal(received[0])
-
-
-def _no_check() -> None:
-    """Do nothing. It stands in for the leadership check without --while-leading."""

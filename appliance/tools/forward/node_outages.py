@@ -28,13 +28,13 @@ def wait_for_cluster(
     error: errors.RaftberryError,
     *,
     say: Callable[[str], None],
-    check_duty: Callable[[], None],
+    check_stop: Callable[[], None],
 ) -> None:
-    """Report an outage, and block until a node with a quorum answers. `check_duty` may raise to end the wait."""
+    """Report an outage, and block until a node with a quorum answers. `check_stop` may raise to end the wait."""
     say(f"{error}; waiting for the cluster")
     while True:
         time.sleep(PAUSE_S)
-        check_duty()
+        check_stop()
         try:
             if connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).has_quorum:
                 say(CONNECTED_AGAIN)

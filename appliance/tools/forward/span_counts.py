@@ -21,7 +21,7 @@ READINGS_PER_STEP: Final = 10_000
 
 
 def count_spans(
-    source: Source, spans: Iterable[tuple[SeriesKey, Span]], check_duty: Callable[[], None]
+    source: Source, spans: Iterable[tuple[SeriesKey, Span]], check_stop: Callable[[], None]
 ) -> Counter[SeriesKey]:
     """Count the stored readings in each span. A span's `size` is the expected count, and only chooses the method.
 
@@ -31,7 +31,7 @@ def count_spans(
     small = Backlog()
     for key, span in spans:
         if span.size >= COUNTED_MIN:
-            check_duty()
+            check_stop()
             if (count := source.count(key, span.first, span.last)) >= COUNTED_MIN:
                 counts[key] = count
                 continue
@@ -42,7 +42,7 @@ def count_spans(
     )
     with closing(reader):
         while small or reader.taken:
-            check_duty()
+            check_stop()
             for readings in reader.read(READINGS_PER_STEP):
                 counts[key_of(readings)] += len(readings.time_unix_nano)
     return counts

@@ -2,7 +2,7 @@
 
 The report is a call that stays open, so it ends with this process, however that ends. Nothing is stored.
 
-Invariant: no failure to report disturbs the forwarding. A node of an earlier version does not know the call.
+Invariant: no failure to report disturbs the forwarding.
 """
 
 from __future__ import annotations

@@ -333,12 +333,6 @@ def test_a_missing_database_is_reported_at_once(node, raftberry: Raftberry, rece
     assert "database is required" in result.err
 
 
-def test_only_the_node_that_leads_forwards(node, raftberry: Raftberry, receiver):
-    write(node, "kitchen", "temperature", THEN)
-    assert raftberry("forward", receiver.url, "--once", "--while-leading").status == 0
-    assert receiver.lines == {line("kitchen", "temperature", THEN): 1}
-
-
 def test_as_written_has_its_own_position_and_looks_up_new_series(node, raftberry: Raftberry, receiver):
     node.store("pi", "cpu.used", {THEN: float(THEN % 97)}, origin("used", FieldType.INTEGER))
     node.store("pi", "cpu.note", {THEN: "warm"}, origin("note", FieldType.STRING))

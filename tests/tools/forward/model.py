@@ -207,7 +207,7 @@ class World:
             LineFormat({}, lambda: Dialect.INFLUXDB),
             Reporter("big", say=self.said.append, quotes_receiver=True, **clocks),
             Options(**options),
-            check_duty=lambda: None,
+            check_stop=lambda: None,
             **clocks,
         )
 

@@ -10,7 +10,7 @@ from hashlib import blake2b
 import pytest
 
 from appliance import limits
-from appliance.times.nanoseconds import HOUR_NS, TIME_MAX
+from appliance.times.nanoseconds import HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tools.forward.backlog import SPANS_MAX, Backlog, Span
 from appliance.tools.forward.position import Position, PositionStore, Stored, decode_backlog, encode_backlog
 from tests.tools.forward.model import BEGIN_NS, ModelCluster, World
@@ -53,7 +53,6 @@ def test_a_position_keeps_its_stored_form():
     assert keys == {
         "forward/big/destination": b"home",
         f"forward/big/parts/{name}": census,
-        "forward/big/times/0": digest(PUMP) + struct.pack("<i", TIMES[0] // HOUR_NS),
     }
 
 
@@ -68,8 +67,7 @@ def test_a_large_backlog_is_divided_over_keys_and_a_deleted_one_skips_nothing(mo
     assert max(map(len, parts.values())) == 200
     assert dict(store_of(cluster)[1].position.backlog.items()) == dict(backlog.items())
     cluster.delete(min(parts))
-    backfill = store_of(cluster)[1].position.backfill
-    assert (backfill.sensor, backfill.start_ns) == ("", 5)
+    assert store_of(cluster)[1].unsent_from_ns == TIME_MIN
 
 
 def test_the_closest_spans_are_joined_when_a_series_has_too_many():
@@ -80,19 +78,19 @@ def test_the_closest_spans_are_joined_when_a_series_has_too_many():
     assert backlog.spans(PUMP)[1] == Span(50 * HOUR_NS, 52 * HOUR_NS, 2)
 
 
+@pytest.mark.parametrize("options", [{}, {"is_once": True}, {"start_ns": BEGIN_NS}])
 @pytest.mark.parametrize(
-    ("fields", "is_once", "hall", "pump"),
+    ("fields", "hall", "pump"),
     [
-        ({}, False, [], []),
-        ({"sensor": ""}, False, TIMES[50 - 24 :], TIMES),
-        ({"sensor": "hall"}, False, [], TIMES),
-        ({"sensor": "hall", "start_ns": TIMES[90]}, False, [], TIMES[90:]),
-        ({"settled": {"cluster_id": "c1", "after_index": 1}}, False, [], TIMES),
-        ({"settled": {"cluster_id": "c1", "after_index": 1}}, True, [], []),
-        ({"settled": {"cluster_id": "c1", "after_index": 2, "sensor": ""}}, False, TIMES, TIMES),
+        ({}, [], []),
+        ({"sensor": ""}, TIMES, TIMES),
+        ({"sensor": "hall", "start_ns": TIMES[90]}, TIMES[90:], TIMES[90:]),
+        ({"settled": {"cluster_id": "c1", "after_index": 1}}, [], TIMES),
+        ({"settled": {"cluster_id": "c0", "after_index": 9}}, TIMES, TIMES),
+        ({"settled": {"cluster_id": "c1", "after_index": 2, "sensor": ""}}, TIMES, TIMES),
     ],
 )
-def test_a_position_of_0_7_0_is_continued(fields, is_once, hall, pump):
+def test_a_position_of_0_7_0_is_continued(fields, hall, pump, options):
     world = World()
     for key in (HALL, PUMP):
         world.cluster.write({key: dict.fromkeys(TIMES, 1.0)})
@@ -100,10 +98,24 @@ def test_a_position_of_0_7_0_is_continued(fields, is_once, hall, pump):
     world.cluster.put("forward/big", json.dumps(head).encode())
     world.cluster.put("forward/big/times/0", digest(HALL) + struct.pack("<i", TIMES[50] // HOUR_NS))
     world.cluster.write({HALL: {BEGIN_NS: 1.0}})
-    world.start(is_once=is_once)
+    world.start(**options)
     world.run(10)
     sent = world.receiver.series()
     assert (sorted(sent[HALL]), sorted(sent.get(PUMP, []))) == ([*hall, BEGIN_NS], pump)
+
+
+def test_a_position_of_0_8_0_goes_by_its_parts_alone():
+    cluster = ModelCluster()
+    backlog = zlib.compress(b'["pump","bar",false,[[5,7,2]]]\n')
+    name = blake2b(backlog, digest_size=8).hexdigest()
+    parts = {"version": 1, "after_index": 9, "backlog": [name], "fallback": [], "census": [], "totals": {}}
+    settled = {"cluster_id": "c1", "after_index": 9, "sensor": "", "start_ns": 5}
+    head = {"cluster_id": "c1", "after_index": 1, "settled": settled, "parts": parts}
+    cluster.put(f"forward/big/parts/{name}", backlog)
+    cluster.put("forward/big", json.dumps(head).encode())
+    stored = store_of(cluster)[1]
+    assert (stored.position.after_index, stored.unsent_from_ns) == (9, None)
+    assert dict(stored.position.backlog.items()) == {PUMP: [Span(5, 7, 2)]}
 
 
 def test_a_restore_soon_after_moving_over_from_0_7_0_finds_an_import():
@@ -122,13 +134,12 @@ def test_a_restore_soon_after_moving_over_from_0_7_0_finds_an_import():
     assert imported_ns in world.receiver.series()[HALL]
 
 
-def test_a_gap_after_a_position_of_0_7_0_is_reported_since_it_has_no_counts():
+@pytest.mark.parametrize("census", [b"", digest(HALL) + struct.pack("<qq", TIMES[-1], -1)])
+def test_a_gap_sends_a_series_whole_that_was_never_counted(census):
     world = World()
     world.cluster.write({HALL: dict.fromkeys(TIMES, 1.0)})
-    world.cluster.put("forward/big", json.dumps({"cluster_id": "c1", "after_index": 1}).encode())
-    world.cluster.put("forward/big/times/0", digest(HALL) + struct.pack("<i", TIMES[-1] // HOUR_NS))
+    store_of(world.cluster)[0].save(Stored(Position("c1", 1), census))
     world.cluster.trimmed = len(world.cluster.log)
     world.start()
     world.run(30)
-    assert sorted(world.receiver.series()[HALL]) == TIMES[-25:]
-    assert world.forwarding.status.doubtful_series_count == 1
+    assert sorted(world.receiver.series()[HALL]) == TIMES

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from random import Random
 
@@ -11,7 +10,6 @@ import pytest
 from appliance import errors
 from appliance.tools.forward import backlog_reader, pacing
 from tests.tools.forward.model import BEGIN_NS, FLUSH_S, SECOND, Killed, World
-from tests.tools.forward.test_position import digest
 
 pytestmark = pytest.mark.slow
 
@@ -137,14 +135,10 @@ class Story:
             if (f"{key[1]},sensor={key[0]}", time) not in on_disk
         ]
         if stored := world.stored():
-            position, head = stored.position, json.loads(world.cluster.keys["forward/big"][0])
+            position = stored.position
             for key, time, index in unsent:
                 if index <= position.after_index:
                     assert any(span.first <= time <= span.last for span in position.backlog.spans(key))
-                    # This is all that 0.7.0 reads.
-                    assert head["settled"]["start_ns"] <= time
-                    assert head["after_index"] < index
-                    assert digest(key) + b"\xff\xff\xff\x7f" in world.cluster.keys["forward/big/times/0"][0]
         if world.forwarding:
             held = world.forwarding.undelivered()
             for key, time, index in unsent:
