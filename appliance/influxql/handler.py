@@ -1,8 +1,9 @@
 """The endpoint `/query`: statements of InfluxQL from programs that were made for InfluxDB. Loop thread only.
 
 Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They then show nothing stored, and
-take no slot. A query holds a slot while it computes, and not while its answer waits for the client. Only an
-answer that is too long to be held computes at its client's pace, and there is one such at a time.
+take no slot. Any other passes the read barrier first. A query holds a slot while it computes, and not while its answer
+waits for the client. Only an answer that is too long to be held computes at its client's pace, and there is one such at
+a time.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from appliance.influxql.select import answer
 from appliance.influxql.statements import CreateDatabase, ShowDatabases, Statement
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
 from appliance.node.interfaces import Authorizer, IsVisible
+from appliance.node.reads.http_barrier import read_barrier
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 
@@ -171,8 +173,7 @@ class Queries:
                     self._node, self._scope_if_any(request), budget, statements, fields, now_ns, buffer
                 )
         is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
-        # A node that stands by knows no series, and would answer that nothing is stored.
-        self._node.check_in_service()
+        await read_barrier(self._node, request.headers, fields)
 
         async def compute(own: Budget, into: AnswerBuffer) -> None:
             parsed = statements or await own.in_thread(lambda: parse_query(query, now_ns, parameters))

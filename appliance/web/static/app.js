@@ -1,6 +1,6 @@
 // The start of the dashboard: which page is shown, and for whom.
 
-import { Footer, Header, LostNode } from "./frame.js";
+import { Footer, Header, LostNode, NoMajority } from "./frame.js";
 import * as home from "./home/home.js";
 import { live } from "./live.js";
 import { followLoginLink, LOGIN_LINK, LoginPage } from "./login.js";
@@ -54,7 +54,7 @@ const drawFrame = (name, page) =>
   render(
     html`<a class="skip" href=${SKIP_LINK}>Skip to the content</a>
       ${hasFrame(name) && html`<${Header} current=${name} onRepeat=${show} />`}
-      <main id="main" tabindex="-1"><${LostNode} route=${route} />${page}</main>
+      <main id="main" tabindex="-1"><${LostNode} route=${route} /><${NoMajority} />${page}</main>
       ${hasFrame(name) && html`<${Footer} />`}`,
     document.body,
   );

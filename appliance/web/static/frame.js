@@ -108,6 +108,16 @@ export function LostNode({ route }) {
   </p>`;
 }
 
+/** Say that the page's node has no majority. It answers pages from its own data, which may then be behind. */
+export function NoMajority() {
+  const live = useLive();
+  if (live.statusOf(live.own)?.has_quorum !== false || live.isCutOff || isLocked()) return null;
+  return html`<p class="notice lost-node" role="status">
+    <strong>${live.own} has no majority.</strong>
+    ${" This page shows what that node has, which may be out of date."}
+  </p>`;
+}
+
 export function Footer() {
   const live = useLive();
   const status = live.statusOf(live.own);

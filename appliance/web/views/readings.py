@@ -1,7 +1,7 @@
 """Sends readings as CSV or JSON while they are read, for pandas, spreadsheets and scripts.
 
 Invariant: an incomplete answer never looks complete. An error after the first byte breaks the connection. The answer
-comes from this node's own state. No other node is asked.
+has every write that was acknowledged before, unless a local read was asked for.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from appliance.host.streamed_response import StreamedResponse
 from appliance.limits import NAME_BYTES_MAX
 from appliance.model import TEXT_TYPE
 from appliance.node.access.access import Caller
+from appliance.node.reads import http_barrier
 from appliance.node.reads.scan import RunningScan
 from appliance.node.reads.series_search import search_for
 from appliance.node.standby import AnyNode
@@ -57,6 +58,7 @@ PARAMETERS: Final = (
     "text",
     "raw",
     "as_chart",
+    http_barrier.PARAMETER,
 )
 AGGREGATES: Final = {
     aggregation.name.lower(): aggregation for aggregation in Aggregation if aggregation is not Aggregation.RAW
@@ -93,7 +95,7 @@ Rows = Callable[[QueryChunk, slice], list[str]]
 async def get_readings(request: Request) -> Response:
     """Answer GET /api/v1/readings with the time, sensor, metric and value of each reading.
 
-    The parameters are ?sensor&metric&start&end&aggregate&step&timezone&limit&format&text&raw&as_chart.
+    The parameters are ?sensor&metric&start&end&aggregate&step&timezone&limit&format&text&raw&as_chart&consistency.
     With text=true each row has the type of its value too.
     """
     sessions: Sessions = request.app.state.sessions
@@ -105,6 +107,7 @@ async def get_readings(request: Request) -> Response:
             "this needs HTTP/1.1: in HTTP/1.0 half an answer looks whole (nginx: `proxy_http_version 1.1;`)"
         )
         return JsonResponse({"error": text}, 505)
+    await http_barrier.read_barrier(node, request.headers, request.query_params)
     spec, output = _query_of(request, node, caller)
     headers = {
         "content-type": FORMATS[output],

@@ -79,7 +79,7 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStru
       <button type="button" hidden=${!hasBars(drawn)} onClick=${() => setHasTable(!hasTable)}>
         ${hasTable ? "Hide the table" : `Each ${chart.per} as a table`}
       </button>
-      <a href=${`api/v1/readings?${asked}`} download aria-label=${`Readings as CSV: ${title}`}>Readings as CSV</a>
+      <a href=${`api/v1/readings?${asked}&consistency=local`} download aria-label=${`Readings as CSV: ${title}`}>Readings as CSV</a>
       ${removeButton}
     <//>`;
   const isStored = answer.exists || answer.timeline;
