@@ -91,7 +91,6 @@ OUTSIDE = {
     },
     "peers": {"grpc", "raftberry_grpc.channels"},
     "mqtt": {"numpy", "paho"},
-    "alarms": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},

@@ -541,7 +541,7 @@ def _alarm_target(data: bytes) -> None:
             continue
         message = Message(AlarmTarget("t", kind, url), note="note")
         if kind == "email":
-            assert mail_of(message, parse_mail_url(url)).count(b"\r\n\r\n") == 1
+            assert mail_of(message, parse_mail_url(url)).as_bytes().count(b"\n\n") == 1
         else:
             push_request(message)
 

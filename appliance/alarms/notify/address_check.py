@@ -35,7 +35,13 @@ def refusal(address: str, *, is_encrypted: bool, is_loopback_allowed: bool) -> s
         return ""
     if not ip.is_global:
         return f"messages are never sent to {ip}"
-    return "" if is_encrypted else f"{ip} is a public address: use https://"
+    return "" if is_encrypted else plain_text_refusal(address)
+
+
+def plain_text_refusal(address: str) -> str:
+    """Return the reason why nothing private may go to an IP address without TLS, or an empty text if it may."""
+    ip = _innermost(ip_address(address.partition("%")[0]))
+    return f"{ip} is a public address: use https://" if ip.is_global else ""
 
 
 def _innermost(ip: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:

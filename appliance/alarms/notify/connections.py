@@ -9,10 +9,8 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
-
-from appliance.alarms.notify.address_check import refusal
 
 REQUEST_TIMEOUT_S: Final = 10.0
 """The time to open a connection and to write an HTTP request."""
@@ -43,44 +41,34 @@ def resolve(host: str, port: int) -> list[str]:
     return [str(found[4][0]) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
 
 
-def connect(
-    resolve: Resolve, host: str, port: int, deadline: float, *, is_encrypted: bool, is_loopback_allowed: bool
-) -> socket.socket:
-    """Connect to an allowed address of a host. is_encrypted: the caller will use TLS. Raises NotSent, OSError."""
+def allowed_addresses(resolve: Resolve, host: str, port: int, refusal_of: Callable[[str], str]) -> list[str]:
+    """Return the addresses of a host against which `refusal_of` has no reason. Raises NotSent if there is none."""
     try:
         found = list(dict.fromkeys(resolve(host, port)))
     except (OSError, UnicodeError) as error:
         raise NotSent(f"{host} has no address here") from error
-    reasons = {
-        address: refusal(address, is_encrypted=is_encrypted, is_loopback_allowed=is_loopback_allowed)
-        for address in found
-    }
+    reasons = {address: refusal_of(address) for address in found}
     allowed = [address for address, reason in reasons.items() if not reason]
     if not found:
         raise NotSent(f"{host} has no address here")
     if not allowed:
         raise AddressRefused(reasons[found[0]])
-    return _connect_to_one(allowed, port, deadline)
+    return allowed
 
 
-def _connect_to_one(addresses: Sequence[str], port: int, deadline: float) -> socket.socket:
-    """Connect to the first address that answers. The last one may use all the time that is left."""
+def connect(
+    resolve: Resolve, host: str, port: int, deadline: float, refusal_of: Callable[[str], str]
+) -> socket.socket:
+    """Connect to the first allowed address that answers, and leave it the rest of the time. Raises NotSent, OSError."""
+    addresses = allowed_addresses(resolve, host, port, refusal_of)
     for address in addresses[:-1]:
-        try:
-            return socket.create_connection((address, port), min(CONNECT_TIMEOUT_S, time_left(deadline)))
-        except OSError:
-            continue
-    return socket.create_connection((addresses[-1], port), time_left(deadline))
-
-
-def encrypt(connection: socket.socket, trusted: ssl.SSLContext, host: str, deadline: float) -> socket.socket:
-    """Begin TLS and check the certificate. Closes the connection if that fails. Raises OSError."""
-    try:
-        connection.settimeout(time_left(deadline))
-        return trusted.wrap_socket(connection, server_hostname=host)
-    except BaseException:
-        connection.close()
-        raise
+        with suppress(OSError):
+            link = socket.create_connection((address, port), min(CONNECT_TIMEOUT_S, time_left(deadline)))
+            break
+    else:
+        link = socket.create_connection((addresses[-1], port), time_left(deadline))
+    link.settimeout(time_left(deadline))
+    return link
 
 
 def time_left(deadline: float) -> float:
@@ -103,4 +91,4 @@ def plain_failures(host: str, timeout_s: float) -> Iterator[None]:
     except ssl.SSLError as error:
         raise NotSent(f"no encrypted connection: {error.reason or error}") from error
     except OSError as error:
-        raise NotSent((error.strerror or str(error) or type(error).__name__).lower()) from error
+        raise NotSent((error.strerror or "").lower() or str(error) or type(error).__name__) from error

@@ -5,56 +5,30 @@ No redirect is followed.
 
 from __future__ import annotations
 
-import socket
 import ssl
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from email.utils import parsedate_to_datetime
-from typing import Final
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 
-import h11
 from msgspec import Struct
-from msgspec.structs import replace
 
-from appliance import __version__
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict
+from appliance.alarms.notify.address_check import refusal
 from appliance.alarms.notify.connections import (
     ANSWER_TIMEOUT_S,
     REQUEST_TIMEOUT_S,
-    NotSent,
     Resolve,
     Withheld,
     connect,
-    encrypt,
     plain_failures,
     resolve,
     time_left,
 )
 from appliance.alarms.notify.requests import Body
+from appliance.host.http.client import Answer, HttpConnection
 from appliance.state.alarms.urls import TargetUrl
-
-RESPONSE_BYTES_MAX: Final = 64 * 1024
-"""The limit for a response's headers, and for its body. Only the status and a small JSON object are needed."""
-
-
-class Answer(Struct, frozen=True):
-    """The answer of a receiver. The names of the headers are in lower case."""
-
-    status: int
-    headers: Mapping[str, str]
-    content: bytes = b""
-
-    @property
-    def retry_after_ns(self) -> int:
-        """Return the time that the receiver asks to wait before the next request. 0 if it names none."""
-        text = self.headers.get("retry-after", "")
-        if text.isascii() and text.isdigit():
-            return int(text[:9]) * 1_000_000_000
-        try:
-            return max(0, int(parsedate_to_datetime(text).timestamp() - time.time())) * 1_000_000_000
-        except (ValueError, TypeError, OverflowError):
-            return 0
+from appliance.times.nanoseconds import SECOND_NS
 
 
 def verdict_of(response: Answer) -> Delivery:
@@ -64,7 +38,7 @@ def verdict_of(response: Answer) -> Delivery:
     reason = f"it answered {response.status}"
     if 300 <= response.status < 400:
         reason += ", a redirect: set the address that it leads to"
-    return Delivery(DeliveryVerdict.FAILED, reason, response.retry_after_ns)
+    return Delivery(DeliveryVerdict.FAILED, reason, response.retry_after_s * SECOND_NS)
 
 
 class HttpPost(Struct, frozen=True):
@@ -89,83 +63,25 @@ class HttpPost(Struct, frozen=True):
         wants_content: also read the response's body. Otherwise only status and headers are read.
         """
         deadline = time.monotonic() + self.timeout_s
-        with (
-            plain_failures(url.host, self.timeout_s),
-            self._connect(url, is_loopback_allowed, deadline) as connection,
-        ):
-            if not may_send():
-                raise Withheld
-            connection.settimeout(time_left(deadline))
-            client = h11.Connection(h11.CLIENT, max_incomplete_event_size=RESPONSE_BYTES_MAX)
-            connection.sendall(_request(client, url, body))
-            deadline = time.monotonic() + self.answer_timeout_s
-            with plain_failures(url.host, self.answer_timeout_s):
-                response = _read_head(client, connection, deadline)
-            if not wants_content:
-                return response
-            deadline = time.monotonic() + self.timeout_s
-            return replace(response, content=_read_content(client, connection, deadline))
-
-    def _connect(self, url: TargetUrl, is_loopback_allowed: bool, deadline: float) -> socket.socket:
-        connection = connect(
-            self.resolve,
+        refusal_of = partial(refusal, is_encrypted=url.is_encrypted, is_loopback_allowed=is_loopback_allowed)
+        connection = HttpConnection(
             url.host,
             url.port,
-            deadline,
-            is_encrypted=url.is_encrypted,
-            is_loopback_allowed=is_loopback_allowed,
+            partial(connect, self.resolve, url.host, url.port, deadline, refusal_of),
+            self.trusted if url.is_encrypted else None,
         )
-        return encrypt(connection, self.trusted, url.host, deadline) if url.is_encrypted else connection
-
-
-def _request(client: h11.Connection, url: TargetUrl, body: Body) -> bytes:
-    headers = {
-        "Host": url.host_header,
-        "User-Agent": f"raftberry/{__version__}",
-        "Content-Type": body.content_type,
-        "Content-Length": str(len(body.content)),
-        "Connection": "close",
-        **({"Authorization": url.authorization} if url.authorization else {}),
-        **body.headers,
-    }
-    request = h11.Request(method="POST", target=url.path, headers=list(headers.items()))
-    return b"".join(
-        client.send(event) or b"" for event in (request, h11.Data(body.content), h11.EndOfMessage())
-    )
-
-
-def _read_head(client: h11.Connection, connection: socket.socket, deadline: float) -> Answer:
-    """Read the status and the headers. Skips interim answers (1xx)."""
-    while not isinstance(event := _next_event(client, connection, deadline), h11.Response):
-        time_left(deadline)
-    return Answer(
-        event.status_code, {name.decode(): value.decode("latin-1") for name, value in event.headers}
-    )
-
-
-def _read_content(client: h11.Connection, connection: socket.socket, deadline: float) -> bytes:
-    """Read the response's body up to RESPONSE_BYTES_MAX. Errors only shorten it, since the status is known."""
-    content = b""
-    with suppress(NotSent, OSError):
-        while len(content) < RESPONSE_BYTES_MAX:
-            event = _next_event(client, connection, deadline)
-            if not isinstance(event, h11.Data):
-                break
-            content += event.data
-    return content[:RESPONSE_BYTES_MAX]
-
-
-def _next_event(client: h11.Connection, connection: socket.socket, deadline: float) -> object:
-    """Read from the socket until h11 has the next event of the response, and return it. Raises NotSent, OSError."""
-    has_ended = False
-    try:
-        while (event := client.next_event()) is h11.NEED_DATA:
-            connection.settimeout(time_left(deadline))
-            received = connection.recv(16_384)
-            has_ended = not received
-            client.receive_data(received)
-    except h11.RemoteProtocolError as error:
-        raise NotSent(
-            "the connection ended without an answer" if has_ended else "the answer is no HTTP"
-        ) from error
-    return event
+        headers = {
+            "Content-Type": body.content_type,
+            "Connection": "close",
+            **({"Authorization": url.authorization} if url.authorization else {}),
+            **body.headers,
+        }
+        with plain_failures(url.host, self.timeout_s), closing(connection):
+            connection.open()
+            if not may_send():
+                raise Withheld
+            connection.send("POST", url.path, headers, body.content, time_left(deadline))
+            with plain_failures(url.host, self.answer_timeout_s):
+                return connection.answer(
+                    self.answer_timeout_s, content_s=self.timeout_s if wants_content else 0
+                )

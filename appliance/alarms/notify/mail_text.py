@@ -1,14 +1,14 @@
 """Writes a message as an e-mail of plain text. Pure functions, but for the date and the id of a note.
 
-Invariant: text of users reaches a header only on one line, and encoded unless it is plain ASCII. The body is base64.
-So no line begins with a dot, which SMTP would need doubled.
+Invariant: text of users reaches a header only on one line, and encoded unless it is plain ASCII.
 """
 
 from __future__ import annotations
 
-import base64
 import secrets
 from email.header import Header
+from email.mime.text import MIMEText
+from email.policy import compat32
 from email.utils import formatdate
 from typing import Final
 
@@ -19,27 +19,28 @@ from appliance.state.alarms.mail_urls import MailUrl
 
 SUBJECT_CHARACTERS_MAX: Final = 150
 
+_POLICY: Final = compat32.clone(max_line_length=None)
+"""Leaves headers as they are. The default policy decodes a name such as `=?utf-8?q?a=0D=0A?=` in a subject."""
 
-def mail_of(message: Message, url: MailUrl) -> bytes:
-    """Render a notification as an RFC 5322 e-mail.
+
+def mail_of(message: Message, url: MailUrl) -> MIMEText:
+    """Write a notification as an e-mail.
 
     A retry keeps its Message-ID, so many mailboxes drop the duplicate.
     """
     text = text_of(message)
     headers = {
         "From": f"Raftberry <{url.sender}>",
-        "To": ",\r\n ".join(url.recipients),
+        "To": ",\n ".join(url.recipients),
         "Subject": _subject(title_of(message), text),
         "Date": formatdate(usegmt=True),
         "Message-ID": f"<raftberry.{message_id(message) or secrets.token_hex(8)}@{url.sender.rpartition('@')[2]}>",
         "Auto-Submitted": "auto-generated",
-        "MIME-Version": "1.0",
-        "Content-Type": "text/plain; charset=utf-8",
-        "Content-Transfer-Encoding": "base64",
     }
-    head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    body = base64.encodebytes(f"{with_link(text, message)}\n".replace("\n", "\r\n").encode())
-    return f"{head}\r\n".encode("ascii") + body.replace(b"\n", b"\r\n")
+    mail = MIMEText(f"{with_link(text, message)}\n".replace("\n", "\r\n"), "plain", "utf-8", policy=_POLICY)
+    for name, value in headers.items():
+        mail[name] = value
+    return mail
 
 
 def _subject(title: str, text: str) -> str:
@@ -54,4 +55,4 @@ def _subject(title: str, text: str) -> str:
     line = cut(line, lambda shown: len(shown) <= SUBJECT_CHARACTERS_MAX)
     if header_text(line) == line:
         return line
-    return Header(line, "utf-8", header_name="Subject").encode(linesep="\r\n")
+    return Header(line, "utf-8", header_name="Subject").encode()

@@ -14,9 +14,10 @@ from urllib.parse import urlencode
 from msgspec.structs import replace
 
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
-from appliance.alarms.notify.http_post import Answer, verdict_of
+from appliance.alarms.notify.http_post import verdict_of
 from appliance.alarms.notify.requests import Body, json_body, should_alert
 from appliance.alarms.notify.texts import cut, text_of, title_of, with_link
+from appliance.host.http.client import Answer
 from appliance.state.alarms.push_urls import split_push_path
 from appliance.state.alarms.urls import TargetUrl, parse_url
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS

@@ -14,11 +14,12 @@ from msgspec.structs import replace
 
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.alarms.notify.connections import NotSent, Withheld
-from appliance.alarms.notify.http_post import Answer, HttpPost, verdict_of
+from appliance.alarms.notify.http_post import HttpPost, verdict_of
 from appliance.alarms.notify.push import push_request, push_verdict
 from appliance.alarms.notify.requests import body_of, url_of
 from appliance.alarms.notify.smtp import send_mail
 from appliance.errors import InvalidArgument
+from appliance.host.http.client import Answer
 from appliance.model import Member
 from appliance.replication.status import Problem
 from appliance.state.alarms.node_problems import NODES_ALARM

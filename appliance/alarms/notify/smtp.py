@@ -16,15 +16,16 @@ import ssl
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
+from appliance.alarms.notify.address_check import refusal
 from appliance.alarms.notify.connections import (
     NotSent,
     Resolve,
     Withheld,
     connect,
-    encrypt,
     plain_failures,
     time_left,
 )
@@ -37,9 +38,8 @@ ANSWER_BYTES_MAX: Final = 64 * 1024
 """The most bytes that are read from a server before TLS begins, and again afterwards."""
 
 COMMAND_TIMEOUT_S: Final = 300.0
-DATA_TIMEOUT_S: Final = 120.0
 CONFIRMATION_TIMEOUT_S: Final = 600.0
-"""The timeouts of RFC 5321, 4.5.3.2: for the greeting and each command, for DATA, and for the answer to the whole text.
+"""The timeouts of RFC 5321, 4.5.3.2: for the greeting and each command, and for the answer to the whole text.
 
 A server that checks a message has it already, so a client that gives up early sends copies."""
 
@@ -58,7 +58,10 @@ class _Refused(NotSent):
 
 
 class _BoundedReader(io.RawIOBase):
-    """Reads from a connection until the deadline of a step, or ANSWER_BYTES_MAX. smtplib has neither limit."""
+    """Reads from a connection until the deadline of a step, or ANSWER_BYTES_MAX.
+
+    smtplib has neither limit: it keeps every line of a reply that never ends, which took 200 MB in a second.
+    """
 
     def __init__(self, connection: socket.socket, deadline: Callable[[], float]) -> None:
         self._connection = connection
@@ -80,10 +83,11 @@ class _BoundedReader(io.RawIOBase):
 class _Client(smtplib.SMTP):
     """A client in which each reply has its own deadline. The caller connects it with `use`."""
 
-    def __init__(self) -> None:
+    def __init__(self, may_send: Callable[[], bool]) -> None:
         # Without a name, smtplib would look one up.
         super().__init__(local_hostname=_LOOPBACK_NAME)
-        self._timeout_s = COMMAND_TIMEOUT_S
+        self._may_send = may_send
+        self.reply_timeout_s = COMMAND_TIMEOUT_S
         self._deadline = 0.0
 
     def use(self, connection: socket.socket) -> None:
@@ -92,21 +96,22 @@ class _Client(smtplib.SMTP):
         self.file = io.BufferedReader(_BoundedReader(connection, lambda: self._deadline))
         self.local_hostname = own_name(connection.getsockname()[0])
 
-    def step(self, command: str, timeout_s: float) -> tuple[int, bytes]:
-        """Send a command that has a timeout of its own, and return the reply."""
-        self._timeout_s = timeout_s
+    def data(self, msg: Any) -> tuple[int, bytes]:
+        if not self._may_send():
+            raise Withheld
+        self.reply_timeout_s = CONFIRMATION_TIMEOUT_S
         try:
-            return self.docmd(command)
+            return super().data(msg)
         finally:
-            self._timeout_s = COMMAND_TIMEOUT_S
+            self.reply_timeout_s = COMMAND_TIMEOUT_S
 
     def getreply(self) -> tuple[int, bytes]:
-        self._deadline = time.monotonic() + self._timeout_s
+        self._deadline = time.monotonic() + self.reply_timeout_s
         try:
             reply = super().getreply()
         except smtplib.SMTPServerDisconnected as error:
             if isinstance(error.__context__, TimeoutError):
-                raise NotSent(f"no answer within {self._timeout_s:g} s") from error
+                raise NotSent(f"no answer within {self.reply_timeout_s:g} s") from error
             raise
         assert self.sock is not None
         self.sock.settimeout(COMMAND_TIMEOUT_S)
@@ -139,25 +144,20 @@ def send_mail(
     """
     url = parse_mail_url(message.target.url)
     deadline = time.monotonic() + timeout_s
-    client = _Client()
-    submission = _Submission(client, url, message, may_send)
+    client = _Client(may_send)
+    submission = _Submission(client, url, message)
     try:
         with plain_failures(url.host, timeout_s), closing(client), _plain_replies():
-            connection = connect(
-                resolve,
-                url.host,
-                url.port,
-                deadline,
-                is_encrypted=True,
-                is_loopback_allowed=is_loopback_allowed,
-            )
+            refusal_of = partial(refusal, is_encrypted=True, is_loopback_allowed=is_loopback_allowed)
+            connection = connect(resolve, url.host, url.port, deadline, refusal_of)
             client.use(connection)
             _begin(client, connection, url, trusted, timeout_s)
             if url.user:
                 _log_in(client, url)
             delivery = submission.run()
+            client.reply_timeout_s = QUIT_TIMEOUT_S
             with suppress(OSError, NotSent):
-                client.step("QUIT", QUIT_TIMEOUT_S)
+                client.quit()
     except NotSent as error:
         return submission.failed(error)
     except Withheld:
@@ -172,6 +172,8 @@ def _plain_replies() -> Iterator[None]:
     """Turn the errors of smtplib into NotSent."""
     try:
         yield
+    except smtplib.SMTPSenderRefused as error:
+        raise _Refused("the sender's address", error.smtp_code) from error
     except smtplib.SMTPResponseException as error:
         raise _Refused("the message", error.smtp_code) from error
     except smtplib.SMTPServerDisconnected as error:
@@ -188,14 +190,15 @@ def _begin(
         if not client.has_extn("starttls"):
             raise NotSent("the mail server offers no STARTTLS, and nothing is sent unencrypted")
         _expect("STARTTLS", client.docmd("STARTTLS"), 220)
-    client.use(encrypt(connection, trusted, url.host, time.monotonic() + timeout_s))
+    connection.settimeout(timeout_s)
+    client.use(trusted.wrap_socket(connection, server_hostname=url.host))
     if not url.uses_starttls:
         _expect("the connection", client.getreply(), 220)
     _expect("the greeting", client.ehlo(), 250)
 
 
 def _log_in(client: smtplib.SMTP, url: MailUrl) -> None:
-    """Log in with PLAIN or LOGIN. smtplib's own login takes only ASCII."""
+    """Log in with PLAIN or LOGIN. smtplib's own login raises UnicodeEncodeError for a password with an umlaut."""
     step = "the user or the password"
     mechanisms = client.esmtp_features.get("auth", "").upper().split()
     if "PLAIN" in mechanisms:
@@ -214,8 +217,7 @@ class _Submission:
     Those who lack the same events share one e-mail.
     """
 
-    def __init__(self, client: _Client, url: MailUrl, message: Message, may_send: Callable[[], bool]) -> None:
-        self._may_send = may_send
+    def __init__(self, client: _Client, url: MailUrl, message: Message) -> None:
         self._client = client
         self._url = url
         self._message = message
@@ -247,23 +249,13 @@ class _Submission:
         return Delivery(DeliveryVerdict.FAILED, str(error), is_permanent=is_permanent, reached=self.reached)
 
     def _submit(self, ids: frozenset[int], recipients: list[str]) -> None:
-        client = self._client
-        _expect("the sender's address", client.docmd(f"MAIL FROM:<{self._url.sender}>"), 250)
-        codes = {recipient: client.docmd(f"RCPT TO:<{recipient}>")[0] for recipient in recipients}
-        self._refusals |= {recipient: code for recipient, code in codes.items() if code not in (250, 251)}
-        taken = codes.keys() - self._refusals.keys()
-        if not taken:
-            # A server may hang up after a refusal, which says more than that does.
-            with suppress(smtplib.SMTPServerDisconnected):
-                client.rset()
-            return
-        if not self._may_send():
-            raise Withheld
-        _expect("the message", client.step("DATA", DATA_TIMEOUT_S), 354)
-        # No line of the e-mail begins with a dot: see mail_text.py.
-        client.send(mail_of(self._message.part(ids), self._url))
-        _expect("the message", client.step(".", CONFIRMATION_TIMEOUT_S), 250)
-        self.reached |= {(recipient, number) for recipient in taken for number in ids}
+        mail = mail_of(self._message.part(ids), self._url)
+        try:
+            refused = self._client.send_message(mail, self._url.sender, recipients)
+            self.reached |= {(one, number) for one in recipients if one not in refused for number in ids}
+        except smtplib.SMTPRecipientsRefused as error:
+            refused = error.recipients
+        self._refusals |= {recipient: code for recipient, (code, _) in refused.items()}
 
 
 def _expect(step: str, reply: tuple[int, bytes], code: int) -> None:

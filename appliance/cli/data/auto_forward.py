@@ -26,7 +26,7 @@ from appliance.rpc.methods import GET_AUTO_FORWARD, START_AUTO_FORWARD, STOP_AUT
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import Instant
 from appliance.tools.auto_forward.process import run_process
-from appliance.tools.auto_forward.settings import CheckedConnector, settings_of
+from appliance.tools.auto_forward.settings import connector_of, settings_of
 from appliance.tools.forward.forwarder import Settings
 from appliance.tools.forward.forwarding import INTERVAL_S
 from appliance.tools.forward.keys import ClusterKeys, find_name
@@ -195,7 +195,7 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
         stored.password = os.environ.get("INFLUX_PASSWORD", "") or _ask("Password")
     while True:
         settings = _settings(stored)
-        connector = CheckedConnector(settings.receiver, allows_loopback=allows_loopback)
+        connector = connector_of(settings.receiver, allows_loopback=allows_loopback)
         failure = try_receiver(settings.receiver, connect=connector)
         if failure is None:
             return settings

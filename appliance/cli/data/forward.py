@@ -16,6 +16,7 @@ from appliance.cli.common import Command, DurationType, note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.time_options import TimeType
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tools.forward.connector import guard_secret
 from appliance.tools.forward.forwarder import Forwarder, Settings
 from appliance.tools.forward.forwarding import INTERVAL_S, Options
 from appliance.tools.forward.keys import ClusterKeys
@@ -123,6 +124,7 @@ def forward(
         ClusterKeys(connection),
         name=name,
         say=note,
+        connect=guard_secret(receiver),
     )
     with _stopping_at_signals(forwarder), reporting_status(connection, forwarder):
         forwarder.run()

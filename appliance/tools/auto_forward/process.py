@@ -26,7 +26,7 @@ from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.retry_delay import RetryDelay
 from appliance.tools.auto_forward.messages import HOLD_EVERY_S, Down, Hold, Note, Report, Start
 from appliance.tools.auto_forward.node_link import POSITION_NAME, NodeLink, PrivateKeys
-from appliance.tools.auto_forward.settings import CheckedConnector, settings_of
+from appliance.tools.auto_forward.settings import connector_of, settings_of
 from appliance.tools.forward.forwarder import Forwarder
 from appliance.tools.forward.forwarding import INTERVAL_S, Options
 from appliance.tools.forward.unsent import MEMORY_BYTES
@@ -94,7 +94,7 @@ class _Sender:
                 keys,
                 name=POSITION_NAME,
                 say=self._say,
-                connect=CheckedConnector(settings.receiver, allows_loopback=self._start.allows_loopback),
+                connect=connector_of(settings.receiver, allows_loopback=self._start.allows_loopback),
             )
             self._forwarder.run()
 

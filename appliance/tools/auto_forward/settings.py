@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import socket
-import time
+from functools import partial
 
-from appliance.alarms.notify.connections import AddressRefused, NotSent, connect, resolve
-from appliance.forwarding import Cause
+from appliance.alarms.notify.address_check import refusal
+from appliance.tools.forward.connector import CheckedConnector
 from appliance.tools.forward.forwarder import Settings
-from appliance.tools.forward.receiver import Failure, NotTaken, Receiver, parse_receiver
+from appliance.tools.forward.receiver import Receiver, parse_receiver
 from appliance.tools.forward.source import Selection
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 
@@ -24,30 +23,7 @@ def settings_of(stored: StoredReceiver) -> Settings:
     )
 
 
-class CheckedConnector:
-    """Opens a connection to an address of the receiver that an alarm target could have too."""
-
-    def __init__(self, receiver: Receiver, *, allows_loopback: bool) -> None:
-        self._is_encrypted = receiver.scheme == "https"
-        self._allows_loopback = allows_loopback
-        self.refusal = ""
-        """Why an address was last refused, in words."""
-
-    def __call__(self, host: str, port: int, timeout_s: float) -> socket.socket:
-        """Connect to the first allowed address of `host`. Raises NotTaken and OSError."""
-        try:
-            connection = connect(
-                resolve,
-                host,
-                port,
-                time.monotonic() + timeout_s,
-                is_encrypted=self._is_encrypted,
-                is_loopback_allowed=self._allows_loopback,
-            )
-        except AddressRefused as error:
-            self.refusal = str(error)
-            raise NotTaken(Failure(Cause.ADDRESS_REFUSED)) from error
-        except NotSent as error:
-            raise NotTaken(Failure(Cause.NAME_NOT_FOUND)) from error
-        connection.settimeout(timeout_s)
-        return connection
+def connector_of(receiver: Receiver, *, allows_loopback: bool) -> CheckedConnector:
+    """Return a connector to those addresses of a receiver that an alarm target could have too."""
+    is_encrypted = receiver.scheme == "https"
+    return CheckedConnector(partial(refusal, is_encrypted=is_encrypted, is_loopback_allowed=allows_loopback))

@@ -5,7 +5,6 @@ Invariant: `post` returns only if the receiver has accepted the lines.
 
 from __future__ import annotations
 
-import http.client
 import json
 import re
 import socket
@@ -15,13 +14,13 @@ import zlib
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import parse_qsl, unquote, urlencode
 
 from msgspec import Struct
 
-from appliance import __version__
 from appliance.forwarding import Cause
+from appliance.host.http.client import Answer, HttpConnection
 from appliance.tools.forward.lines import Dialect
 from appliance.tools.influx_address import PORT, basic_login, split_address
 from appliance.util.tls_trust import client_context
@@ -38,16 +37,14 @@ IDLE_S_MAX: Final = 240.0
 SMALL_BODY_BYTES: Final = 64 << 10
 """Up to this size, a body is compressed thoroughly. Larger ones come in bulk, where that would lower the rate."""
 
-RESPONSE_BYTES_MAX: Final = 64 << 10
-"""The most bytes read of a response. Only its error message is needed."""
-
 REASON_CHARACTERS_MAX: Final = 300
 """The length to which the receiver's error message is cut, since it may quote whole lines."""
 
 PORTS: Final = {"http": PORT, "https": 443}
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
-_NOT_OF_THE_DATABASE: Final = frozenset(("u", "p", "token", "authKey", "precision", "consistency"))
+_SECRETS: Final = frozenset(("p", "token", "authKey"))
+_NOT_OF_THE_DATABASE: Final = _SECRETS | {"u", "precision", "consistency"}
 """Parameters of an address that do not choose where readings are stored."""
 
 _PAGE_START: Final = re.compile(r"<(!doctype\s+html|html|head|body)[\s>]", re.IGNORECASE)
@@ -125,6 +122,11 @@ class Receiver(Struct, frozen=True):
     """The CA to trust: its file, or its PEM text."""
 
     @property
+    def has_secret(self) -> bool:
+        parameters = parse_qsl(self.path.partition("?")[2])
+        return bool(self.authorization) or any(name in _SECRETS for name, _ in parameters)
+
+    @property
     def database(self) -> str:
         """The URL's path and query in canonical form and without credentials.
 
@@ -174,12 +176,6 @@ def parse_receiver(text: str, secrets: Mapping[str, str], authority: Path | str 
     )
 
 
-class _Answer(NamedTuple):
-    status: int
-    headers: http.client.HTTPMessage
-    content: bytes
-
-
 def _connect(host: str, port: int, timeout_s: float) -> socket.socket:
     return socket.create_connection((host, port), timeout_s)
 
@@ -193,18 +189,15 @@ class ReceiverConnection:
         self._headers = {
             "Content-Type": "text/plain; charset=utf-8",
             "Content-Encoding": "gzip",
-            "User-Agent": f"raftberry/{__version__}",
         }
         if receiver.authorization:
             self._headers["Authorization"] = receiver.authorization
-        self._trusted: ssl.SSLContext | None = None
+        trusted = None
         if receiver.scheme == "https":
             authority = receiver.authority
             is_text = isinstance(authority, str)
-            self._trusted = (
-                client_context(cadata=str(authority)) if is_text else client_context(cafile=authority)
-            )
-        self._connection: http.client.HTTPConnection | None = None
+            trusted = client_context(cadata=str(authority)) if is_text else client_context(cafile=authority)
+        self._connection = HttpConnection(receiver.host, receiver.port, self._open, trusted)
         self._used_s = 0.0
         self.break_count = 0
         """How often the receiver was away or ended a connection. It may have restarted then."""
@@ -219,10 +212,7 @@ class ReceiverConnection:
 
     def close(self) -> None:
         """End the connection. The next request makes a new one."""
-        connection = self._connection
-        self._connection = None
-        if connection is not None:
-            connection.close()
+        self._connection.close()
 
     def post(self, content: bytes) -> None:
         """POST line protocol once. Raises NotTaken (retry later) or Refused (bad lines) unless all was accepted."""
@@ -257,54 +247,31 @@ class ReceiverConnection:
             )
             raise (PartlyRefused if "partial write" in reason else Refused)(Failure(cause, status), reason)
 
-    def _exchange(self, body: bytes) -> _Answer:
+    def _exchange(self, body: bytes) -> Answer:
         """POST a body. Raises NotTaken on network errors. If a reused connection fails, a new one is tried once."""
-        if self._connection is not None and time.monotonic() > self._used_s + IDLE_S_MAX:
+        if self._connection.is_open and time.monotonic() > self._used_s + IDLE_S_MAX:
             self.close()
             self.break_count += 1
-        for is_last in (self._connection is None, True):
+        for is_last in (not self._connection.is_open, True):
             try:
-                if self._connection is None:
-                    self._connection = self._open()
-                _cork(self._connection.sock, is_on=True)
-                self._connection.request("POST", self._receiver.path, body, self._headers)
-                _cork(self._connection.sock, is_on=False)
-                response = self._connection.getresponse()
-                content = response.read(RESPONSE_BYTES_MAX + 1)
-                if len(content) > RESPONSE_BYTES_MAX or response.will_close:
-                    self.close()
+                self._connection.send("POST", self._receiver.path, self._headers, body, RESPONSE_TIMEOUT_S)
+                answer = self._connection.answer(RESPONSE_TIMEOUT_S)
                 self._used_s = time.monotonic()
-                return _Answer(response.status, response.headers, content)
+                return answer
             except NotTaken:
                 self.break_count += 1
                 raise
-            except (OSError, http.client.HTTPException) as error:
-                self.close()
+            except OSError as error:
                 self.break_count += 1
                 if is_last:
                     raise _network_failure(error) from error
         raise AssertionError("the loop ends with an answer or an error")
 
-    def _open(self) -> http.client.HTTPConnection:
-        host, port = self._receiver.host, self._receiver.port
-        link = self._connect(host, port, RESPONSE_TIMEOUT_S)
-        try:
-            link.settimeout(RESPONSE_TIMEOUT_S)
-            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if hasattr(socket, "TCP_USER_TIMEOUT"):
-                link.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_S_MAX * 1000)
-            if self._trusted is None:
-                connection = http.client.HTTPConnection(host, port)
-                connection.sock = link
-            else:
-                connection = http.client.HTTPSConnection(host, port, context=self._trusted)
-                connection.sock = self._trusted.wrap_socket(link, server_hostname=host)
-        except BaseException:
-            link.close()
-            raise
-        # Its own reconnect would bypass `connect`.
-        connection.auto_open = False
-        return connection
+    def _open(self) -> socket.socket:
+        link = self._connect(self._receiver.host, self._receiver.port, RESPONSE_TIMEOUT_S)
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_S_MAX * 1000)
+        return link
 
 
 def try_receiver(receiver: Receiver, connect: Connect | None = None) -> Failure | None:
@@ -338,13 +305,7 @@ def _compressed(content: bytes) -> bytes:
     return packer.compress(content) + packer.flush()
 
 
-def _cork(link: socket.socket, *, is_on: bool) -> None:
-    """Hold back partly filled packets, so that the headers do not get one of their own."""
-    if hasattr(socket, "TCP_CORK"):
-        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
-
-
-def _network_failure(error: OSError | http.client.HTTPException) -> NotTaken:
+def _network_failure(error: OSError) -> NotTaken:
     if isinstance(error, ssl.SSLCertVerificationError):
         return NotTaken(Failure(Cause.CERTIFICATE), f"{Cause.CERTIFICATE.value}: {error.verify_message}")
     cause = Cause.NO_CONNECTION
@@ -352,20 +313,17 @@ def _network_failure(error: OSError | http.client.HTTPException) -> NotTaken:
         cause = Cause.NAME_NOT_FOUND
     elif isinstance(error, TimeoutError):
         cause = Cause.TIMEOUT
-    text = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return NotTaken(Failure(cause), text.lower())
+    return NotTaken(Failure(cause), (error.strerror or "").lower() or str(error) or type(error).__name__)
 
 
-def _not_taken(answer: _Answer) -> NotTaken:
+def _not_taken(answer: Answer) -> NotTaken:
     cause, reason = Cause.HTTP_STATUS, _reason(answer.content)
     if 300 <= answer.status < 400:
         cause, reason = Cause.REDIRECT, Cause.REDIRECT.value
-    wait = answer.headers.get("Retry-After", "")
-    retry_after_s = int(wait[:9]) if wait.isdecimal() else 0
-    return NotTaken(Failure(cause, answer.status), f"{answer.status} {reason}".strip(), retry_after_s)
+    return NotTaken(Failure(cause, answer.status), f"{answer.status} {reason}".strip(), answer.retry_after_s)
 
 
-def _is_page(answer: _Answer) -> bool:
+def _is_page(answer: Answer) -> bool:
     """Return whether the body is an HTML document. The type alone does not tell: PHP and Flask give it to any `OK`."""
     # Without its zero bytes, the markup of UTF-16 is ASCII.
     text = answer.content.replace(b"\0", b"").decode("ascii", "ignore").lstrip()
@@ -373,13 +331,15 @@ def _is_page(answer: _Answer) -> bool:
         return False
     if text.startswith("<") and _PAGE_START.search(text):
         return True
-    return "html" in answer.headers.get_content_type() and bool(_PAGE_START.search(text) or _TAG.search(text))
+    return "html" in answer.headers.get("content-type", "").lower() and bool(
+        _PAGE_START.search(text) or _TAG.search(text)
+    )
 
 
-def _stores_nothing(path: str, answer: _Answer) -> bool:
+def _stores_nothing(path: str, answer: Answer) -> bool:
     """Return whether a 2xx comes from a known server, but not from its handler of writes, which sends no body."""
     path = path.partition("?")[0]
-    is_known = "X-Influxdb-Build" in answer.headers or _dialect(answer.headers) is not Dialect.INFLUXDB
+    is_known = "x-influxdb-build" in answer.headers or _dialect(answer.headers) is not Dialect.INFLUXDB
     # InfluxDB 2 lists its routes for an unknown path below /api/v2.
     is_route_list = b'"/api/v2/write"' in answer.content and b'"/api/v2/buckets"' in answer.content
     if is_route_list or not is_known:
@@ -387,19 +347,19 @@ def _stores_nothing(path: str, answer: _Answer) -> bool:
     return bool(_SILENT_PATH.search(path) or (answer.content.strip() and not _WRITE_PATH.search(path)))
 
 
-def _syncs_first(path: str, headers: http.client.HTTPMessage) -> bool:
+def _syncs_first(path: str, headers: Mapping[str, str]) -> bool:
     dialect = _dialect(headers)
     is_influxdb = (
-        dialect is Dialect.INFLUXDB and headers.get("X-Influxdb-Build", "").lower() in _DURABLE_BUILDS
+        dialect is Dialect.INFLUXDB and headers.get("x-influxdb-build", "").lower() in _DURABLE_BUILDS
     )
     return dialect is Dialect.RAFTBERRY or (is_influxdb and "no_sync=true" not in path)
 
 
-def _dialect(headers: http.client.HTTPMessage) -> Dialect:
+def _dialect(headers: Mapping[str, str]) -> Dialect:
     """Identify the receiving database by its response headers. All of them claim a version of InfluxDB."""
-    if "raftberry" in headers.get("X-Influxdb-Version", ""):
+    if "raftberry" in headers.get("x-influxdb-version", ""):
         return Dialect.RAFTBERRY
-    return Dialect.VICTORIAMETRICS if "X-Server-Hostname" in headers else Dialect.INFLUXDB
+    return Dialect.VICTORIAMETRICS if "x-server-hostname" in headers else Dialect.INFLUXDB
 
 
 def _reason(content: bytes) -> str:

@@ -6,10 +6,11 @@ field's type is queried. A field may have another type in each week, and a query
 
 from __future__ import annotations
 
-import http.client
+import socket
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from http import HTTPStatus
 from itertools import compress
 from typing import Any, Final
@@ -19,6 +20,7 @@ import msgspec
 import numpy as np
 from msgspec import Struct
 
+from appliance.host.http.client import HttpConnection
 from appliance.ingest.readings import Field
 from appliance.names.buckets import Bucket
 from appliance.names.from_tags import series_name
@@ -106,7 +108,7 @@ def read_database(
             start = collected.start_unix_nano
             reader.read(FIRST_TIME if start is None else max(start, FIRST_TIME), on_measurement)
             return reader.report
-    except (OSError, http.client.HTTPException) as error:
+    except OSError as error:
         raise FileRefused(f"InfluxDB does not answer: {error or type(error).__name__}") from error
 
 
@@ -139,10 +141,9 @@ class _Server:
 
     def __init__(self, database: Database, password: str) -> None:
         host, port = database.host, database.port
-        self._connection = (
-            http.client.HTTPSConnection(host, port, timeout=RESPONSE_S_MAX, context=client_context())
-            if database.is_encrypted
-            else http.client.HTTPConnection(host, port, timeout=RESPONSE_S_MAX)
+        connect = partial(socket.create_connection, (host, port), RESPONSE_S_MAX)
+        self._connection = HttpConnection(
+            host, port, connect, client_context() if database.is_encrypted else None
         )
         self._headers: dict[str, str] = {}
         if database.user:
@@ -157,13 +158,13 @@ class _Server:
         Consume all before the next.
         """
         parameters = urlencode({"q": query, "epoch": "ns", "chunked": "true", "chunk_size": ROWS_AT_ONCE})
-        self._connection.request("GET", f"/query?{parameters}", headers=self._headers)
-        response = self._connection.getresponse()
-        if response.status == HTTPStatus.UNAUTHORIZED:
+        self._connection.send("GET", f"/query?{parameters}", self._headers, None, RESPONSE_S_MAX)
+        status, lines = self._connection.lines(LINE_BYTES_MAX)
+        if status == HTTPStatus.UNAUTHORIZED:
             raise FileRefused(
                 "InfluxDB wants http://USER@HOST:PORT/DATABASE and the password in INFLUX_PASSWORD"
             )
-        while line := response.readline(LINE_BYTES_MAX):
+        for line in lines:
             try:
                 content = _RESPONSES.decode(line)
             except ValueError as error:

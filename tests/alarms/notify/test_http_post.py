@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import socket
 import ssl
 import threading
@@ -13,8 +14,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.alarms.notify.connections import NotSent, Withheld
-from appliance.alarms.notify.http_post import RESPONSE_BYTES_MAX, HttpPost
+from appliance.alarms.notify.http_post import HttpPost
 from appliance.alarms.notify.requests import Body
+from appliance.host.http.client import CONTENT_BYTES_MAX
 from appliance.model import ClusterId, MemberId
 from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
 from appliance.state.alarms.urls import parse_url
@@ -60,7 +62,7 @@ def post(
     http = HttpPost(ssl.create_default_context(), lambda *_: ["127.0.0.1"], answer_timeout_s=timeout_s)
     url = parse_url(f"http://:token@phone.example:{port}/topic")
     answer = http.send(url, BODY, is_loopback_allowed=True, may_send=may_send)
-    return answer.status, answer.retry_after_ns
+    return answer.status, answer.retry_after_s
 
 
 def test_a_request_is_whole() -> None:
@@ -88,7 +90,7 @@ def test_interim_answers_and_answers_in_pieces_are_understood() -> None:
             to.sendall(piece)
 
     with receiver(answer) as (port, _):
-        assert post(port) == (429, 120 * 10**9)
+        assert post(port) == (429, 120)
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ def test_interim_answers_and_answers_in_pieces_are_understood() -> None:
         (b"Content-Length: 8\r\n\r\nsequence and more", b"sequence"),
         (b"\r\nsequence", b"sequence"),
         (b"Content-Length: 8\r\n\r\nseq", b"seq"),
-        (b"\r\n" + bytes(2 * RESPONSE_BYTES_MAX), bytes(RESPONSE_BYTES_MAX)),
+        (b"\r\n" + bytes(2 * CONTENT_BYTES_MAX), bytes(CONTENT_BYTES_MAX)),
     ],
     ids=["chunked", "length", "until the end", "cut off", "too long"],
 )
@@ -114,7 +116,7 @@ def test_retry_after_may_be_a_date() -> None:
     with receiver(
         lambda to: to.sendall(b"HTTP/1.1 503 x\r\nRetry-After: Fri, 31 Dec 2100 23:59:59 GMT\r\n\r\n")
     ) as (port, _):
-        assert post(port)[1] > 10**18
+        assert post(port)[1] > 10**8
 
 
 @pytest.mark.parametrize(
@@ -142,6 +144,36 @@ def test_a_receiver_that_sends_byte_by_byte_is_given_up() -> None:
         with pytest.raises(NotSent, match=r"no answer within 0\.5 s"):
             post(port, timeout_s=0.5)
         ended.set()
+
+
+def test_a_body_that_never_comes_does_not_undo_the_status() -> None:
+    def answer(to: socket.socket) -> None:
+        to.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+
+    http = HttpPost(ssl.create_default_context(), lambda *_: ["127.0.0.1"])
+    with receiver(answer) as (port, _):
+        url = parse_url(f"http://phone.example:{port}/")
+        found = http.send(url, BODY, is_loopback_allowed=True, may_send=lambda: True, wants_content=True)
+    assert (found.status, found.content) == (200, b"")
+
+
+@pytest.mark.parametrize("wait", [b"soon", b"-5", b"9" * 5_000, b"Fri, 31 Dec 99999999999 23:59:59 GMT"])
+def test_a_wait_that_makes_no_sense_is_none(wait: bytes) -> None:
+    with receiver(lambda to: to.sendall(b"HTTP/1.1 503 x\r\nRetry-After: %b\r\n\r\n" % wait)) as (port, _):
+        assert post(port) == (503, 0)
+
+
+def test_a_malformed_header_brings_no_url_into_the_log() -> None:
+    records: list[logging.LogRecord] = []
+    handler = logging.Handler()
+    handler.emit = records.append
+    logging.getLogger().addHandler(handler)
+    try:
+        with receiver(lambda to: to.sendall(b"HTTP/1.1 200 OK\r\nno colon\r\n\r\n")) as (port, _):
+            assert post(port) == (200, 0)
+    finally:
+        logging.getLogger().removeHandler(handler)
+    assert records == []
 
 
 def test_a_withdrawn_request_is_not_sent() -> None:
@@ -199,7 +231,8 @@ def test_certificates_are_checked(tmp_path: Path) -> None:
                 connection, _ = server.accept()
                 try:
                     with server_side.wrap_socket(connection, server_side=True) as encrypted:
-                        encrypted.recv(4096)
+                        while (chunk := encrypted.recv(4096)) and not chunk.endswith(b"content"):
+                            pass
                         encrypted.sendall(b"HTTP/1.1 204 None\r\n\r\n")
                 except OSError:
                     return

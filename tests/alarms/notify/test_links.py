@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import email
 import json
 from types import SimpleNamespace
 from urllib.parse import parse_qs
@@ -47,6 +46,6 @@ def test_the_others_get_it_whole_as_the_last_line_within_their_limits() -> None:
     discord = json.loads(body_of(long_note("discord")).content)["content"]
     slack = json.loads(body_of(long_note("slack")).content)["text"]
     sent = mail_of(long_note("email"), SimpleNamespace(sender="a@example.org", recipients=["b@example.org"]))
-    mail = email.message_from_bytes(sent).get_payload(decode=True).decode()
+    mail = sent.get_payload(decode=True).decode()
     assert {text.splitlines()[-1] for text in (telegram, discord, slack, mail)} == {LINK}
     assert (len(telegram), len(discord)) == (TELEGRAM_UNITS_MAX, DISCORD_CHARACTERS_MAX)

@@ -233,7 +233,7 @@ def test_a_server_may_take_ten_minutes_to_confirm_a_message(
     monkeypatch.setattr("appliance.alarms.notify.connections.time_left", lambda _: 30.0)
     with mail_server(tls) as mailbox:
         assert deliver(alarm_message("email", mailbox.url()), tls.client).verdict is DeliveryVerdict.SENT
-    assert [wait - 1e12 for wait, _ in groupby(waits)] == [300, 120, 600, 2]
+    assert [wait - 1e12 for wait, _ in groupby(waits)] == [300, 600, 2]
 
 
 def test_a_broken_connection_does_not_forget_the_recipients_before_it(tls: Tls) -> None:

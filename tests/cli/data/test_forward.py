@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import json
 import math
+import socket
 from collections.abc import Iterator
 from time import time_ns
 
 import pytest
 
 from appliance import errors
+from appliance.alarms.notify import connections
+from appliance.forwarding import Cause
 from appliance.ingest.influx.responses import VERSION
 from appliance.names.origins import FieldType, Origin
 from appliance.tools.forward import pacing, unconfirmed
+from appliance.tools.forward.connector import guard_secret
+from appliance.tools.forward.receiver import Failure, parse_receiver, try_receiver
 from appliance.tools.forward.source import Selection, Source
 from appliance.tools.forward.span_counts import COUNTED_MIN
 from appliance.tools.forward.written_origins import WrittenOrigins
@@ -308,6 +313,57 @@ def test_tags_and_a_token_go_along_and_no_secret_is_on_the_command_line(
     refused = raftberry("forward", "http://me:pass@127.0.0.1:1/write", "--once")
     assert refused.status == 2
     assert "INFLUX_PASSWORD" in refused.err
+
+
+PUBLIC = "93.184.216.34"
+
+
+@pytest.fixture
+def addresses(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return what every name resolves to. A connection to anything but loopback fails the test before it is made."""
+    found = [PUBLIC]
+    create_connection = socket.create_connection
+
+    def connect_locally(address, *rest):
+        assert address[0] == "127.0.0.1"
+        return create_connection(address, *rest)
+
+    monkeypatch.setattr(connections, "resolve", lambda *_: found)
+    monkeypatch.setattr(socket, "create_connection", connect_locally)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("url", "variable"),
+    [
+        ("http://big.example/write?db=home", "INFLUX_TOKEN"),
+        ("http://me@big.example/write?db=home", "INFLUX_PASSWORD"),
+        ("http://big.example/write?db=home&u=me&p=hush", "UNUSED"),
+    ],
+)
+def test_a_secret_does_not_go_to_a_public_address_without_tls(
+    node, raftberry: Raftberry, addresses, monkeypatch: pytest.MonkeyPatch, url: str, variable: str
+):
+    monkeypatch.setenv(variable, "hush")
+    result = raftberry("forward", url, "--once")
+    assert result.status == 2
+    assert f"{PUBLIC} is a public address: use https://" in result.err
+    assert "hush" not in result.err
+    assert "forward/" not in raftberry("kv", "list").out
+
+
+def test_a_secret_goes_only_to_the_private_address_of_a_name_also_when_that_changes(receiver, addresses):
+    named = parse_receiver(f"http://big.example:{receiver.port}/write", {"INFLUX_TOKEN": "hush"})
+    addresses.append("127.0.0.1")
+    connector = guard_secret(named)
+    assert try_receiver(named, connector) is None
+    addresses.pop()
+    assert try_receiver(named, connector) == Failure(Cause.ADDRESS_REFUSED)
+
+
+def test_a_public_address_is_allowed_with_tls_or_without_a_secret(addresses):
+    assert guard_secret(parse_receiver("https://big.example/write", {"INFLUX_TOKEN": "hush"})) is None
+    assert guard_secret(parse_receiver("http://big.example/write", {})) is None
 
 
 def test_two_processes_with_one_name_are_noticed(node, raftberry: Raftberry, receiver):

@@ -26,12 +26,13 @@ from unittest.mock import patch
 from pysyncobj import syncobj
 
 from appliance.alarms.notify import sender
-from appliance.alarms.notify.http_post import Answer, HttpPost, Withheld
+from appliance.alarms.notify.http_post import HttpPost, Withheld
 from appliance.config.load import load
 from appliance.consensus.election import ALONE_TIMEOUT_NS_MAX
 from appliance.daemon.assembly import end_process
 from appliance.daemon.serve import serve
 from appliance.host import daemon_threads, filesystem, journald, kernel, machine_id, memory, resources
+from appliance.host.http.client import Answer
 from appliance.limits import GIB, MIB
 from appliance.model import Resources
 from appliance.node.runtime import wake_all_jobs

@@ -8,7 +8,7 @@ from appliance.forwarding import Cause, Undelivered
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tools.auto_forward.messages import LENGTH, Hold, decode_for_node, framed
 from appliance.tools.auto_forward.process import HELD_SERIES_MAX, bounded
-from appliance.tools.auto_forward.settings import CheckedConnector, settings_of
+from appliance.tools.auto_forward.settings import connector_of, settings_of
 from appliance.tools.forward.receiver import Failure, try_receiver
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from tests.tools.forward.receiver import line_receiver
@@ -29,7 +29,7 @@ def test_a_hold_is_bounded_and_covers_every_series(count: int) -> None:
 def test_loopback_gets_no_request_in_a_cluster_that_spans_machines(allows: bool, failure) -> None:
     with line_receiver() as server:
         receiver = settings_of(StoredReceiver(url=server.url)).receiver
-        connector = CheckedConnector(receiver, allows_loopback=allows)
+        connector = connector_of(receiver, allows_loopback=allows)
         assert try_receiver(receiver, connector) == failure
         assert bool(server.requests) == allows
     assert ("this very machine" in connector.refusal) != allows
