@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 
-import grpc
 import pytest
 
 import raftberry_client as base
@@ -120,15 +119,6 @@ def test_a_node_may_lengthen_the_interval_of_polls(nodes, monkeypatch, interval_
     with Client(nodes[0].address, timeout_s=LONG_S) as client:
         client.latest()
         assert transports[0]._poll_s == poll_s
-
-
-def test_a_node_of_a_release_is_asked_once_and_without_a_complaint(nodes):
-    nodes[0].answers["ListEndpoints"] = grpc.StatusCode.UNIMPLEMENTED
-    with Client(nodes[0].address, timeout_s=LONG_S) as client:
-        assert write(client)
-        wait_for("the poll", lambda: "ListEndpoints" in nodes[0].calls)
-        assert write(client)
-        assert (client.last_error, nodes[0].calls) == (None, ["Write", "ListEndpoints", "Write"])
 
 
 @pytest.mark.parametrize("silent", ["given", "learned"])

@@ -77,12 +77,9 @@ def values(readings):
     return [one.value for one in readings]
 
 
-def as_sent(error, says_it):
-    """Return a node's error as the client gets it, with only its fields or only its sentence."""
-    if says_it == "in fields":
-        error.args = ("other words",)
-    else:
-        error.fields = {}
+def as_sent(error):
+    """Return a node's error as the client gets it. Only its fields tell what is refused."""
+    error.args = ("other words",)
     return failures.from_status(status_of(error), "node")
 
 
@@ -240,9 +237,8 @@ def test_writes_wait_for_their_interval_and_share_a_request(client, node):
     assert (node.calls.count("Write"), len(node.series["pump", "bar"])) == (2, 501)
 
 
-@pytest.mark.parametrize("says_it", ["in fields", "in the words of 0.5.0"])
 def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(
-    client, node, reported, monkeypatch, says_it
+    client, node, reported, monkeypatch
 ):
     call = connection.Connection.call
 
@@ -250,7 +246,7 @@ def test_numbers_take_the_type_of_their_series_and_a_refusal_blocks_no_other(
         try:
             return call(*arguments)
         except errors.ConditionFailed as error:
-            raise as_sent(error, says_it) from None
+            raise as_sent(error) from None
 
     monkeypatch.setattr(connection.Connection, "call", call_node)
     node.store("pump", "starts", {T: 1})
@@ -756,8 +752,7 @@ def test_a_task_learns_of_a_refusal_once_and_no_other_task_hides_it(client, node
     "scopes",
     [[], ["a/*"], ["a"], ["*/b"], ["a*"], ["?/[!a]", "it's/*"], ["a/b/*"], ["a/b"], ["*b"], ["[a/b"]],
 )
-@pytest.mark.parametrize("says_it", ["in fields", "in the words of 0.5.0"])
-def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, says_it, monkeypatch, reported):
+def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, monkeypatch, reported):
     caller = TokenCaller(None, CreateToken(name="pump", write=scopes))
     names = ["a", "b", "ab", "A", "a/b", "it's", ": it has no --write; `"]
     requests = []
@@ -768,7 +763,7 @@ def test_one_refusal_finds_all_series_that_the_token_may_not_write(scopes, says_
             try:
                 caller.check_write(one.sensor, one.metric)
             except errors.PermissionDenied as error:
-                raise as_sent(error, says_it) from None
+                raise as_sent(error) from None
 
     monkeypatch.setattr(connection.Connection, "call", call)
     with Client(NOWHERE, on_error=reported.append) as client, client._outbox.backlog.changed:

@@ -26,10 +26,6 @@ PLAUSIBLE_NS: Final = 10**16
 _NOT_IN_NAMES: Final = re.compile(r"[*?[\x00-\x1f\x7f-\x9f]")
 
 
-class NoZone(TypeError, ValueError):
-    """A datetime without a zone. Programs catch it as either: pandas' times raise one, and other types the other."""
-
-
 def _name_complaint(name: object) -> str:
     if not isinstance(name, str):
         return f"is of the type {type(name).__name__}"
@@ -64,7 +60,7 @@ def checked_time(time_ns: Any) -> int:
     if isinstance(time_ns, datetime):
         # A reading of the hour that repeats in autumn would replace another one.
         if time_ns.tzinfo is None:
-            raise NoZone(f"{time_ns!r} has no zone: name it, as in datetime.now(timezone.utc)")
+            raise ValueError(f"{time_ns!r} has no zone: name it, as in datetime.now(timezone.utc)")
         time_ns = duration_ns(time_ns - EPOCH)
     if isinstance(time_ns, bool) or not hasattr(time_ns, "__index__"):
         raise TypeError(

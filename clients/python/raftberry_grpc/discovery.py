@@ -22,7 +22,7 @@ POLL_S: Final = 5.0
 """The shortest interval. A node with hundreds of sensors asks for a longer one."""
 
 REFUSED_POLL_S: Final = 60.0
-"""The interval while the token is revoked, or the node is of 0.6.0."""
+"""The interval while the token is revoked."""
 
 
 class DiscoveringTransport(GrpcTransport):

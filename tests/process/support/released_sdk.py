@@ -22,7 +22,6 @@ refused = []
 with Client(sys.argv[1:], on_error=refused.append, flush_interval_s=3600) as client:
     client.write("released", {"count": 2**60})
     assert client.flush(120)
-    # It learns the type of the series, and the scopes of the token, from the node's sentences.
     client.write("released", {"count": 3})
     assert client.flush(120), refused
     client.write("forbidden", dict.fromkeys("abcdefgh", 1))
