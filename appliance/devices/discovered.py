@@ -78,7 +78,7 @@ def discovery_operations(
     """Yield batched `set_discovery` operations for the topics that differ from the stored ones.
 
     topics: pairs of a topic and its `storable` form. An empty form removes the topic. Commit each operation before
-    taking the next, so that one entry never holds many. They need features.V0_2.
+    taking the next, so that one entry never holds many.
     """
     change = SetDiscovery()
     count = 0

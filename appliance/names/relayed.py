@@ -1,6 +1,6 @@
 """Finds the device in the metrics of Tasmota's Zigbee bridge, whose devices all share one sensor.
 
-Invariant: `apply` uses this from features.V0_5 on, so a change needs a new feature level.
+Invariant: `apply` uses this, so a change needs a new feature level.
 """
 
 from typing import Final

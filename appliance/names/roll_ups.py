@@ -42,7 +42,7 @@ _ENDINGS: Final = {
     INCREASE_FIGURE: INCREASE_ENDINGS[0],
     BASIS_FIGURE: INCREASE_ENDINGS[1],
 }
-"""Older versions read these as time zones. So all versions agree on `is_roll_up`, on which `apply` depends."""
+"""They have the form of time zones, so a new one does not change `is_roll_up`, on which `apply` depends."""
 
 ALL_FIGURES: Final = (*_ENDINGS, *ROLL_UP_FIGURES)
 

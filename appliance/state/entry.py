@@ -40,7 +40,7 @@ _SAMPLE_BYTES: Final = 1024
 
 
 def encode_entry(command: bytes, *, may_deflate: bool) -> bytes:
-    """Return the entry for an encoded Command. may_deflate: every member knows features.V0_1_EARLY."""
+    """Return the entry for an encoded Command."""
     if may_deflate and DEFLATE_BYTES_MIN <= len(command) <= DEFLATE_BYTES_MAX and _is_promising(command):
         deflated = _deflate(command)
         # Every node must inflate it, which a small saving does not pay for.

@@ -78,7 +78,7 @@ class Meta(Struct, frozen=True):
 
 
 def encode_meta(meta: Meta) -> bytes:
-    """Encode the state's global counters. Format 2 makes older versions refuse a store whose stats have moved."""
+    """Encode the state's global counters. Format 2 says that the stats of series are in `facts`."""
     numbers = _META.pack(meta.revision, meta.elapsed_ns, meta.next_series_ref, meta.producer_uses)
     return bytes([_META_WITH_STATS if meta.has_stats else FORMAT]) + numbers
 

@@ -4,7 +4,7 @@ The cluster's time continues from the newest. The highest is later only if a clo
 The timestamps between the two are then *abandoned*: they lie in the future, but their readings are older than any
 new one.
 
-Invariant: from features.V0_3 on, these two depend on the applied entries alone. Below it they are not stored.
+Invariant: from the first raise of the feature level on, these two depend on the applied entries alone.
 """
 
 from __future__ import annotations

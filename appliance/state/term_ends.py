@@ -3,7 +3,7 @@
 A snapshot or a rebuild replaces a node's data. That is safe only if the cluster's history includes what the node has
 committed, which a disk that forgets can make untrue.
 
-Invariant: from features.V0_4 on, the ends depend on the applied entries alone. Below it there are none.
+Invariant: the ends depend on the applied entries alone. They begin at the first raise of the feature level.
 """
 
 from __future__ import annotations

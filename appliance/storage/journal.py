@@ -70,7 +70,7 @@ class NodeJournal(Journal, Protocol):
     """The journal of a running node, which may have a ring."""
 
     def allow_ring(self) -> None:
-        """Allow a later commit to create the ring. Earlier releases then refuse the directory."""
+        """Allow a later commit to create the ring."""
 
     def verify_ring(self) -> None:
         """Check the ring's pages on the disk, which `read` does not touch. Any thread. Raises CorruptData."""

@@ -49,7 +49,7 @@ _ENTRY_HEAD: Final = struct.Struct(f"{HEADER.format}Q")
 _PEER: Final = struct.Struct(">QQQ")
 _ALL_BITS: Final = (1 << 64) - 1
 _SHOWN_FLAG: Final = 1 << 63
-"""Flags a row about this node. Its id is inverted, so that earlier releases take it for a former member's."""
+"""Flags a row about this node. Its id is inverted."""
 _STATE: Final = struct.Struct(">8Q")
 
 ENTRY_OVERHEAD: Final = HEADER.size + _NUMBER.size

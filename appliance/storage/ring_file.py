@@ -66,7 +66,7 @@ class RingFile:
     def __init__(self, path: Path, raise_directory_format: Callable[[], None]) -> None:
         """Remember the path, without opening it.
 
-        `raise_directory_format` makes earlier releases refuse the directory.
+        `raise_directory_format` records that the directory has a ring.
         """
         self._path = path
         self._raise_directory_format = raise_directory_format

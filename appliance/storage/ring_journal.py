@@ -59,7 +59,7 @@ class Ring(Protocol):
         """The number of pages."""
 
     def create(self) -> bool:
-        """Create the ring with blank pages, durably, and make earlier releases refuse the directory.
+        """Create the ring with blank pages, durably, and raise the directory's format.
 
         False if that failed.
         """

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 from grpc.aio import AioRpcError
 
-from appliance import features, limits
+from appliance import limits
 from appliance.devices.changes.conversions import conversion_between
 from appliance.devices.description import Layer
 from appliance.errors import NoLeader, OutcomeUnknown
@@ -185,22 +185,6 @@ async def test_a_replacement_past_a_limit_changes_nothing(house, monkeypatch, li
     assert settings(house) == before
     monkeypatch.setattr(limits, limit, enough)
     await house.call(REPLACE_DEVICE, replacement=REPLACEMENT)
-
-
-async def test_an_older_cluster_refuses_a_replacement_and_keeps_no_hint():
-    async with served_house(level=features.V0_2) as house:
-        await send_each(house, ("zigbee2mqtt/Old", {"energy": 1}))
-        for unit in "Wh", "kWh":
-            await send_each(house, announcement(unit), (PLUG, {"energy": 1}))
-        with pytest.raises(AioRpcError, match="feature level"):
-            await house.call(REPLACE_DEVICE, replacement={"old_device": "Old", "new_device": PLUG})
-        assert not house.node.state.descriptions.changes.by_id
-
-
-async def test_an_older_cluster_keeps_no_former_description():
-    async with served_house(level=features.V0_2) as house:
-        await remove_a_plug(house)
-        assert not house.node.state.descriptions.discovery.topics()
 
 
 @pytest.mark.parametrize(("most", "unit"), [(2, "kWh"), (4, "Wh")])

@@ -22,8 +22,7 @@ from appliance.api.columns import MESSAGE_BYTES_TARGET
 from appliance.limits import MIB
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW
 from raftberry.internal.v1 import command_pb2, peer_pb2, wire_pb2
-from tests.fuzz.targets import TARGETS, sample_records
-from tests.state.fakes import RELEASED_LEVELS
+from tests.fuzz.targets import TARGETS, oldest_records
 
 ROOM_BYTES: Final = 256 * MIB
 CLAIMED: Final = (1 << 32) - 1
@@ -111,7 +110,7 @@ def _block(count: int) -> bytes:
 
 def _tail(count: int) -> bytes:
     """Replace the tail of the image's first series by one whose only chunk claims `count` readings."""
-    place = [table for table, _, _ in sample_records(RELEASED_LEVELS[0])].index("heads")
+    place = [table for table, _, _ in oldest_records()].index("heads")
     figures = _TAIL.pack(1, 0, 1, 0, 0, 1, 1, 1)
     return bytes([place, 2]) + figures + _chunk(count) + CONSTANT * 2 + _ROLL_UP.pack(0, 0, 0, 0)
 

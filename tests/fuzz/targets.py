@@ -129,7 +129,8 @@ from tests.names.references import encode_origin
 from tests.simulation.ring_disk import RingDisk
 from tests.state.broker.changes import one_of_each
 from tests.state.descriptions import changes as description_changes
-from tests.state.fakes import RELEASED_LEVELS, Cluster, FakeReader, write
+from tests.state.fakes import Cluster, FakeReader, write
+from tests.state.releases.recordings import recorded
 from tests.storage.memory import MemoryJournal
 
 MEMBERS: Final = (Member(MemberId(1), "n1", 1, "n1:7441"), Member(MemberId(2), "n2", 2, "n2:7441"))
@@ -295,9 +296,9 @@ def _image(records: Sequence[Record]) -> None:
 
 
 @cache
-def _image_records(level: int) -> list[Record]:
+def _image_records() -> list[Record]:
     """Return the records of a small state that has something in every table and was saved in two checkpoints."""
-    made = Cluster(level=level)
+    made = Cluster()
     made.apply(
         command_pb2.Operation(found=command_pb2.FoundCluster(members=[_wire_member(m) for m in MEMBERS]))
     )
@@ -336,16 +337,21 @@ def _store_record(data: bytes) -> None:
 
     The records of the first release's checkpoint are counted first, and then those of today's.
     """
-    old, new = sample_records(RELEASED_LEVELS[0]), sample_records()
+    old, new = oldest_records(), sample_records()
     place = int.from_bytes(data[:1]) % len(old + new)
     records, place = (old, place) if place < len(old) else (new, place - len(old))
     records[place] = (*records[place][:2], data[1:])
     _image(records)
 
 
-def sample_records(level: int = features.LEVEL) -> list[Record]:
+def sample_records() -> list[Record]:
     """Return the records of the sample checkpoint, in a list that the caller may change."""
-    return list(_image_records(level))
+    return list(_image_records())
+
+
+def oldest_records() -> list[Record]:
+    """Return those of such a checkpoint in the formats of the first release."""
+    return [(table, bytes.fromhex(key), bytes.fromhex(value)) for table, key, value in recorded(3, "sample")]
 
 
 def _backup(data: bytes) -> None:
@@ -638,7 +644,7 @@ def _summary_records() -> list[bytes]:
 
 
 def _store_records() -> list[bytes]:
-    records = sample_records(RELEASED_LEVELS[0]) + sample_records()
+    records = oldest_records() + sample_records()
     return [bytes([place]) + value for place, (_, _, value) in enumerate(records)]
 
 

@@ -9,8 +9,7 @@ from hypothesis import strategies as st
 from appliance.errors import CorruptData
 from appliance.state.layouts import STATE_KEY
 from tests.fuzz.mutation import damaged, examples, hostile
-from tests.fuzz.targets import TARGETS, Target, sample_records
-from tests.state.fakes import RELEASED_LEVELS
+from tests.fuzz.targets import TARGETS, Target, oldest_records
 
 
 @pytest.mark.parametrize("name", sorted(TARGETS))
@@ -44,8 +43,8 @@ def _inputs(target: Target) -> st.SearchStrategy[bytes]:
 
 def test_a_number_that_cannot_be_incremented_is_corrupt() -> None:
     """Check a case that atheris found: apply accepted such a number, and the next checkpoint ended the node."""
-    keys = [key for _, key, _ in sample_records(RELEASED_LEVELS[0])]
-    tables = [table for table, _, _ in sample_records(RELEASED_LEVELS[0])]
+    keys = [key for _, key, _ in oldest_records()]
+    tables = [table for table, _, _ in oldest_records()]
     for place, record in (
         (keys.index(STATE_KEY), b"\x01" + b"\xff" * 32),
         (tables.index("keys"), b"\x01" + b"\xff" * 32 + bytes(8)),

@@ -32,9 +32,6 @@ NOW = 1_800_000_000 * 10**9
 LEVELS = (features.OLDEST, features.LEVEL)
 """The feature levels at which a cluster can run: `Cluster(level=...)`."""
 
-RELEASED_LEVELS = (3, 7, 11, 13, 14, 15, 16, 17)
-"""The feature levels of the releases. Each cluster also began at features.FIRST."""
-
 
 class FakeReader:
     """A StoreReader that reads a copy of the tables."""
@@ -136,11 +133,14 @@ class Cluster:
         self.commit(raise_feature_level(level, self.unix_ns))
 
     def apply(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
-        """Apply an entry. A write by name takes the form that a node proposes at this level: a batch, by ref."""
+        """Apply an entry. A write by name takes the form that a node proposes today: a batch, by ref."""
+        if self.state.feature_level == features.FIRST:
+            # As in a log of 0.8.0.
+            return self.apply_unchanged(*operations, elapsed_ns=elapsed_ns)
         return self.apply_unchanged(*map(self.state.with_refs, operations), elapsed_ns=elapsed_ns)
 
     def apply_unchanged(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
-        """Apply an entry in which a write by name stays one, as an older release proposes it."""
+        """Apply an entry in which a write by name stays one, as it does in a log before the first raise."""
         self.unix_ns = min(self.unix_ns + elapsed_ns, TIME_MAX)
         index = self.state.position.index + 1
         self.commands[index] = encode_command(
@@ -203,9 +203,7 @@ class Cluster:
         position: BackfillPosition | None = BackfillPosition()
         while position is not None:
             with self.store.snapshot() as reader:
-                changes, position, moved = backfill_some(
-                    reader, position, self.options.summaries, self.state.feature_level
-                )
+                changes, position, moved = backfill_some(reader, position, self.options.summaries)
             if changes is not None:
                 self.store.commit(changes)
                 count += 1
@@ -298,7 +296,7 @@ def write(
     producer_id: str = "",
     sequence: int = 0,
 ) -> command_pb2.Operation:
-    """Return a write by name. `Cluster.apply` and a node turn it into the operation of their feature level."""
+    """Return a write by name. `Cluster.apply` and a node turn it into a batch."""
     return write_readings(
         [columns(times, values, sensor, metric, value_type=value_type)],
         producer_id=producer_id,

@@ -55,7 +55,7 @@ def random_operation(rng: Random, node: Cluster) -> Operation:
             return _roll_up(rng, node, name)
         case 7:
             return rng.choice([*map(set_policy, POLICIES), set_policy(POLICIES[0]), delete_policy("*", "*")])
-        case 8 if node.state.feature_level >= features.V0_1:
+        case 8 if node.state.feature_level > features.FIRST:
             return span_delete(node, name, *sorted((_time(rng), _time(rng))))
     return _write(rng)
 

@@ -217,11 +217,9 @@ def test_an_invite_is_not_made_twice():
 
 
 @pytest.mark.parametrize(
-    ("level", "records"), [(features.V0_4, []), (features.V0_5, [(b"r" + RECORD.hash, b"\1")])]
+    ("level", "records"), [(features.FIRST, []), (features.LEVEL, [(b"r" + RECORD.hash, b"\1")])]
 )
-def test_a_revoked_hash_is_kept_from_its_feature_level_on(
-    level: int, records: list[tuple[bytes, bytes]]
-) -> None:
+def test_a_revoked_hash_is_kept_after_the_first_raise(level: int, records: list[tuple[bytes, bytes]]) -> None:
     node = Cluster(level=level)
     node.commit(create())
     node.commit(revoke(RECORD.name))

@@ -192,10 +192,9 @@ def test_the_cost_of_a_checkpoint_follows_the_amount_of_change() -> None:
     assert full > node.state.checkpoint_cost() * 5 > 0
 
 
-@pytest.mark.parametrize("level", [features.LEVEL, 3])
 @pytest.mark.slow
-def test_the_cost_estimates_what_a_checkpoint_writes(level: int) -> None:
-    node = Cluster(StateOptions(page_bytes=1024), level=level)
+def test_the_cost_estimates_what_a_checkpoint_writes() -> None:
+    node = Cluster(StateOptions(page_bytes=1024))
     rng = np.random.default_rng(5)
     for turn in range(400):
         name = f"s{rng.integers(6)}"
@@ -221,16 +220,9 @@ def test_the_cost_estimates_what_a_checkpoint_writes(level: int) -> None:
     assert node.state.checkpoint_cost() == 0
 
 
-@pytest.mark.parametrize(
-    ("level", "table", "what"),
-    [
-        (features.LEVEL, "meta", "there is none"),
-        (features.LEVEL, "facts", "has no head"),
-        (3, "heads", "has no head"),
-    ],
-)
-def test_a_store_with_records_missing_is_refused(level: int, table: str, what: str) -> None:
-    node = Cluster(level=level)
+@pytest.mark.parametrize(("table", "what"), [("meta", "there is none"), ("facts", "has no head")])
+def test_a_store_with_records_missing_is_refused(table: str, what: str) -> None:
+    node = Cluster()
     node.apply(write([1], [1.0]))
     node.checkpoint()
     tables = {key: value for key, value in node.store.tables.items() if key[0] != table}

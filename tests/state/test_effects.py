@@ -6,14 +6,15 @@ import numpy as np
 import pytest
 
 from appliance.errors import InvalidArgument
+from appliance.model import ValueType
 from appliance.state import effects
-from appliance.state.operations import delete_series, put_key
+from appliance.state.operations import delete_series, put_key, write_readings
 from appliance.state.write_operations import with_names
 from appliance.tsdb.encoding.batch_codec import encode_series
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.state.alarms.batches import Reading, as_listed, batch_of, write_batch
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, columns, write
 
 TYPES = {"f": float, "g": float, "i": int, "j": int, "t": str}
 
@@ -41,29 +42,35 @@ def random_readings(rng, sensors):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [3, 7, 13])
-def test_a_write_is_seen_as_it_was_sent_by_ref_and_by_name(level):
-    rng = Random(level)
+def test_a_write_is_seen_as_it_was_sent_by_ref_and_by_name():
+    rng = Random(13)
     for _ in range(5):
-        node = Cluster(level=level)
+        node = Cluster()
 
         def find_keys(refs, node=node):
             return node.state.find_keys(refs, node.store.snapshot())
 
         for _ in range(5):
-            readings = random_readings(rng, "fgijt" if level == 13 else "fgij")
+            readings = random_readings(rng, "fgijt")
             operation = node.state.write_operation(batch_of(readings, node.state), has_sequence=True)
-            named = operation if operation.HasField("write") else with_names(operation, find_keys)
+            named = with_names(operation, find_keys)
             for form in (operation, named):
                 applied = node.apply_unchanged(form)
                 assert (list(seen(applied, find_keys)), applied.has_only_writes) == (readings, True)
             assert named.write_batch.fingerprint == operation.write_batch.fingerprint
 
 
-def test_a_list_of_an_older_level_is_seen_too_and_names_each_series_once():
-    node = Cluster(level=7)
+def test_a_list_in_a_stored_log_is_seen_too_and_names_each_series_once():
+    node = Cluster()
     readings = [Reading(sensor, "m", 1, TYPES[sensor](2)) for sensor in "fij"]
-    by_name = write_batch(node.state, readings)
+    by_name = write_readings(
+        [
+            columns(
+                [1], [2], one.sensor, value_type=ValueType.FLOAT if one.sensor == "f" else ValueType.INTEGER
+            )
+            for one in readings
+        ]
+    )
     node.commit(by_name)
     listed = as_listed(node.state, by_name)
 
@@ -88,20 +95,15 @@ def test_a_single_reading_is_seen_with_its_type_also_after_its_series_is_deleted
     )
 
 
-@pytest.mark.parametrize(
-    ("level", "count", "kind"),
-    [(3, 1, "write"), (7, 1, "write_one"), (7, 2, "write"), (11, 2, "write_batch"), (11, 1, "write_one")],
-)
-def test_a_write_takes_the_newest_form_of_its_level(level, count, kind):
-    node = Cluster(level=level)
+@pytest.mark.parametrize(("count", "kind"), [(2, "write_batch"), (1, "write_one")])
+def test_a_write_by_name_is_proposed_by_ref(count, kind):
+    node = Cluster()
     by_name = write([1, 2][:count], [1.0] * count)
     node.commit(by_name)
     assert node.state.with_refs(by_name).WhichOneof("kind") == kind
-    assert (node.state.takes_refs, node.state.takes_batches) == (level >= 7, level >= 11)
 
 
-@pytest.mark.parametrize(("level", "step_count"), [(7, 3), (13, 4)])
-def test_the_loop_gets_a_turn_after_the_fingerprint_and_after_each_series_that_is_packed(level, step_count):
+def test_the_loop_gets_a_turn_after_the_fingerprint_and_after_each_series_that_is_packed():
     batch = batch_of([Reading(sensor, "m", time, 1.0) for sensor in "abc" for time in range(70)])
-    steps = Cluster(level=level).state.write_steps(batch, has_sequence=True)
-    assert list(steps) == [None] * step_count
+    steps = Cluster().state.write_steps(batch, has_sequence=True)
+    assert list(steps) == [None] * 4

@@ -10,7 +10,7 @@ from appliance.state import StateMachine, StateOptions
 from appliance.state.layouts import decode_features, encode_features
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import NOW, Cluster, write
+from tests.state.fakes import LEVELS, NOW, Cluster, write
 
 LATER = StateOptions(feature_level_max=features.LEVEL + 1)
 """A version after this one."""
@@ -46,7 +46,7 @@ def test_the_level_has_golden_bytes() -> None:
     assert decode_features(encode_features(2)) == 2
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3, 13, features.LEVEL])
+@pytest.mark.parametrize("level", LEVELS)
 def test_a_level_that_two_leaders_raise_begins_once(level: int) -> None:
     """The cluster has a reading of the future, and its clock is set back."""
     hashes = set()
@@ -59,12 +59,12 @@ def test_a_level_that_two_leaders_raise_begins_once(level: int) -> None:
         node.commit(*raised)
         node.reopen()
         hashes.add(node.hash())
-        assert node.state.descriptions.feeds.first_ref == 2 * (level >= features.V0_3)
+        assert node.state.descriptions.feeds.first_ref == 2
     assert len(hashes) == 1
 
 
 def test_nodes_that_restarted_at_different_entries_agree_on_the_times_once_their_level_has_them() -> None:
-    steady, restarted = Cluster(level=11), Cluster(level=11)
+    steady, restarted = Cluster(level=features.FIRST), Cluster(level=features.FIRST)
     for node in (steady, restarted):
         node.commit(elapsed_ns=10**12)
         node.unix_ns = NOW

@@ -77,14 +77,13 @@ def test_the_state_does_not_grow_by_what_came_and_went(kind):
     assert item_count(node.state) < before + 130
 
 
-@pytest.mark.parametrize(("level", "fill"), [(3, 0), (7, 1), (14, 1)])
-def test_a_checkpoint_is_due_when_memory_has_its_readings_and_segments_can_take_them(level, fill):
-    node = Cluster(StateOptions(segments=SegmentSizes(memory_readings_max=4)), level=level)
+def test_a_checkpoint_is_due_when_memory_has_its_readings():
+    node = Cluster(StateOptions(segments=SegmentSizes(memory_readings_max=4)))
     for time in range(1, 5):
         node.commit(write([time], [1.0]))
         assert (node.state.memory_fill(with_compressed=False), node.state.is_memory_full) == (
-            fill * time / 4,
-            fill * time == 4,
+            time / 4,
+            time == 4,
         )
 
 

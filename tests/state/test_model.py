@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import Struct, field
 
-from appliance import features, limits
+from appliance import limits
 from appliance.errors import SeriesGone
 from appliance.model import ValueType, Verdict
 from appliance.state import OperationResult, PreparedHash, StateMachine, StateOptions
@@ -22,7 +22,7 @@ from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.encoding.columns import value_type_of
 from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import RELEASED_LEVELS, Cluster, columns
+from tests.state.fakes import LEVELS, Cluster, columns
 
 OPTIONS = StateOptions(
     series_max=4,
@@ -253,7 +253,7 @@ class Slices:
 
 
 @settings(max_examples=120)
-@given(steps, st.sampled_from([features.LEVEL] * 4 + [features.FIRST, *RELEASED_LEVELS]))
+@given(steps, st.sampled_from(LEVELS))
 def test_state_follows_the_model_through_checkpoints_and_crashes(
     script: list[list[command_pb2.Operation] | str], level: int
 ) -> None:

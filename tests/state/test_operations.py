@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from appliance import errors, features, limits
+from appliance import errors, limits
 from appliance.model import Member, MemberId, Position, ValueType, Verdict
 from appliance.state import (
     EntryOutcome,
@@ -35,7 +35,14 @@ from tests.state.fakes import Cluster, columns, small_blocks, write
 
 SECOND = 10**9
 
-in_each_form = pytest.mark.parametrize("level", [features.LEVEL, 3], ids=["batches", "columns by name"])
+
+class ByName(Cluster):
+    """A cluster whose log holds writes by name."""
+
+    apply = Cluster.apply_unchanged
+
+
+in_each_form = pytest.mark.parametrize("cluster", [Cluster, ByName], ids=["batches", "columns by name"])
 
 
 def refused(
@@ -84,8 +91,8 @@ def test_an_operation_without_content_is_refused() -> None:
 
 
 @in_each_form
-def test_a_write_is_all_or_nothing(level: int) -> None:
-    node = Cluster(level=level)
+def test_a_write_is_all_or_nothing(cluster: type[Cluster]) -> None:
+    node = cluster()
     node.apply(write([1], [1], "s", "count", value_type=ValueType.INTEGER))
     both = write_readings([columns([1], [1.0], "s", "new"), columns([2], [2.0], "s", "count")])
     refused(node, both, errors.ConditionFailed, "series s/count holds integers, this write has floats")
@@ -97,8 +104,8 @@ def test_a_write_is_all_or_nothing(level: int) -> None:
 
 
 @in_each_form
-def test_series_are_bounded(level: int) -> None:
-    node = Cluster(StateOptions(series_max=2), level=level)
+def test_series_are_bounded(cluster: type[Cluster]) -> None:
+    node = cluster(StateOptions(series_max=2))
     node.apply(write([1], [1.0], "a"), write([1], [1.0], "b"))
     refused(node, write([1], [1.0], "c"), errors.SeriesLimitReached, "there are 2 series (limit 2)")
     refused(
@@ -128,8 +135,8 @@ def test_invalid_names_are_refused_by_apply_too(name: str) -> None:
 
 
 @in_each_form
-def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order(level: int) -> None:
-    node = Cluster(level=level)
+def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order(cluster: type[Cluster]) -> None:
+    node = cluster()
     node.apply(write([10, 30, 20, 30], [1.0, 2.0, 3.0, 4.0]), write([30], [5.0]), write([29], [6.0]))
     assert [(latest.time, latest.value) for latest in node.state.latest("*", "")] == [(30, 5.0)]
 
@@ -168,9 +175,9 @@ def test_deleted_series_leave_nothing_and_come_back_empty() -> None:
 
 
 @in_each_form
-def test_an_entry_counts_the_readings_that_it_wrote(level: int) -> None:
+def test_an_entry_counts_the_readings_that_it_wrote(cluster: type[Cluster]) -> None:
     """Refused and duplicate writes do not count. A reading that overwrites another does."""
-    node = Cluster(level=level)
+    node = cluster()
     once = write([1, 2], [1.0, 2.0], producer_id="p", sequence=5)
     assert (
         node.apply(once, write([1], [9.0]), write([1], [9], value_type=ValueType.INTEGER)).reading_count == 3
@@ -186,8 +193,8 @@ def test_an_entry_counts_the_readings_that_it_wrote(level: int) -> None:
 
 
 @in_each_form
-def test_a_sequence_takes_effect_once(level: int) -> None:
-    node = Cluster(level=level)
+def test_a_sequence_takes_effect_once(cluster: type[Cluster]) -> None:
+    node = cluster()
     first = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
     again = node.result(write([1, 2], [1.0, 2.0], producer_id="p", sequence=5))
     assert (first.verdict, again.verdict, again.index) == (Verdict.APPLIED, Verdict.DUPLICATE, first.index)
@@ -197,15 +204,15 @@ def test_a_sequence_takes_effect_once(level: int) -> None:
 
 
 @in_each_form
-def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it(level: int) -> None:
-    node = Cluster(level=level)
+def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it(cluster: type[Cluster]) -> None:
+    node = cluster()
     node.apply(write([1], [1.0], producer_id="p", sequence=1))
     assert node.result(write([9], [1.0], producer_id="p", sequence=1)).verdict is Verdict.DUPLICATE
 
 
 @in_each_form
-def test_a_sequence_reused_for_other_content_is_refused(level: int) -> None:
-    node = Cluster(level=level)
+def test_a_sequence_reused_for_other_content_is_refused(cluster: type[Cluster]) -> None:
+    node = cluster()
     node.apply(write([1, 2], [1.0, 2.0], producer_id="p", sequence=1))
     for other in (
         write([1, 3], [1.0, 2.0], producer_id="p", sequence=1),
@@ -240,15 +247,15 @@ def test_a_refused_operation_is_judged_anew() -> None:
 
 
 @in_each_form
-def test_the_window_ends_1024_below_the_highest(level: int) -> None:
-    node = Cluster(level=level)
+def test_the_window_ends_1024_below_the_highest(cluster: type[Cluster]) -> None:
+    node = cluster()
     highest = 5000
     node.apply(write([1], [1.0], producer_id="p", sequence=highest))
     edge = highest - limits.PRODUCER_WINDOW
     first = node.result(write([2], [1.0], producer_id="p", sequence=edge))
     assert first.verdict is Verdict.APPLIED
     assert node.result(write([2], [1.0], producer_id="p", sequence=edge)) == OperationResult(
-        Verdict.DUPLICATE, first.index if level >= features.V0_5 else 0, term=1
+        Verdict.DUPLICATE, first.index, term=1
     )
     too_old = write([3], [1.0], producer_id="p", sequence=edge - 1)
     refused(node, too_old, errors.SequenceTooOld, "more than 1024 below its highest, 5000")
@@ -258,13 +265,12 @@ def test_the_window_ends_1024_below_the_highest(level: int) -> None:
 
 @pytest.mark.slow
 def test_the_original_index_is_known_for_all_writes_that_a_stream_has_in_flight() -> None:
-    node = Cluster(level=features.V0_4)
+    node = Cluster()
     for sequence in range(1, 1001):
         node.apply(write([sequence], [1.0], producer_id="p", sequence=sequence))
     for back in (0, 100, limits.STREAM_IN_FLIGHT_MAX - 1):
         again = node.result(write([1000 - back], [1.0], producer_id="p", sequence=1000 - back))
         assert (again.verdict, again.index) == (Verdict.DUPLICATE, 1002 - back)
-    assert node.result(write([1], [1.0], producer_id="p", sequence=1)).index == 0
 
 
 def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
@@ -281,8 +287,10 @@ def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
 
 
 @in_each_form
-def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates(level: int) -> None:
-    node = Cluster(level=level)
+def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates(
+    cluster: type[Cluster],
+) -> None:
+    node = cluster()
     refused(node, write([1], [1.0], sequence=3), errors.InvalidArgument, "producer_id")
     for _ in range(2):
         assert node.result(write([1], [1.0], producer_id="p")).verdict is Verdict.APPLIED
@@ -414,8 +422,8 @@ def test_a_cluster_is_founded_once() -> None:
 
 
 @in_each_form
-def test_effects_are_the_same_live_and_from_the_journal(level: int) -> None:
-    node = Cluster(level=level)
+def test_effects_are_the_same_live_and_from_the_journal(cluster: type[Cluster]) -> None:
+    node = cluster()
     node.apply(put_key("old", b"", ttl_seconds=1), put_key("gone", b""))
     applied = node.apply(
         write([1], [1.0]),

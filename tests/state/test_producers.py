@@ -56,8 +56,8 @@ def test_a_token_cannot_stop_the_writes_of_another(other: str, sequence: int) ->
     assert isinstance(boards.write("freezer", 2, 9.0).error, SequenceReused)
 
 
-def test_below_the_level_all_tokens_share_a_producer() -> None:
-    boards = Boards(features.V0_1)
+def test_before_the_first_raise_all_tokens_share_a_producer() -> None:
+    boards = Boards(features.FIRST)
     boards.write("balcony", HIGHEST, sensor="balcony")
     assert isinstance(boards.write("freezer", 2).error, SequenceTooOld)
     boards.raise_level()
@@ -97,7 +97,7 @@ def test_a_retry_with_another_token_counts_once(old: str, new: str, metrics: str
 
 
 def test_a_retry_after_the_upgrade_counts_once() -> None:
-    boards = Boards(features.V0_1)
+    boards = Boards(features.FIRST)
     boards.write("freezer", 1)
     boards.raise_level()
     assert boards.state.producer_highest("board", "freezer") == 1
@@ -206,7 +206,7 @@ def test_gaps_and_late_sequences_cost_no_details(seed):
 def test_without_a_fingerprint_only_readings_with_their_own_times_are_stored(cause, monkeypatch):
     if cause == "total":
         monkeypatch.setattr(limits, "PRODUCER_DETAILS_MAX", 512)
-    node = Cluster(level=features.V0_4 if cause == "upgrade" else features.LEVEL)
+    node = Cluster(level=features.FIRST if cause == "upgrade" else features.LEVEL)
     node.apply(*(numbered(sequence, sequence, 1.0) for sequence in range(1, 301)))
     node.apply(numbered(HIGHEST, 301, 1.0, producer_id="p" if cause == "window" else "q"))
     node.raise_level()
@@ -218,7 +218,7 @@ def test_without_a_fingerprint_only_readings_with_their_own_times_are_stored(cau
 
 
 def test_a_replaced_token_without_the_fingerprint_hides_no_write():
-    boards = Boards(features.V0_4)
+    boards = Boards(features.FIRST)
     for sequence in (1, 500):
         boards.write("freezer", sequence)
     boards.revoke("freezer")
@@ -227,16 +227,8 @@ def test_a_replaced_token_without_the_fingerprint_hides_no_write():
     assert boards.write("new", 1, 2.0).verdict is Verdict.APPLIED
 
 
-def test_own_times_change_nothing_beside_a_member_that_does_not_know_them():
-    nodes = Cluster(level=features.V0_4), Cluster(level=features.V0_4)
-    for time, sequence in enumerate((1, 1, 5_000, 1, 5_001), 1):
-        old = nodes[0].result(numbered(sequence, time, 1.0))
-        assert nodes[1].result(numbered(sequence, time, 1.0, has_own_times=True)).verdict is old.verdict
-    assert nodes[0].hash() == nodes[1].hash()
-
-
 def test_a_write_from_before_the_upgrade_is_told_from_a_later_reading_with_its_value():
-    node = Cluster(level=features.V0_4)
+    node = Cluster(level=features.FIRST)
     node.apply(numbered(1, 10, 1.0, has_own_times=True))
     node.raise_level()
     partly_timed = numbered(1, 11, 1.0)
@@ -295,10 +287,6 @@ def test_a_reused_sequence_stores_readings_after_the_last_of_their_series_once(w
 )
 def test_a_reused_sequence_refuses_all_other_readings(operation):
     assert isinstance(restarted().refusal(operation), SequenceReused)
-
-
-def test_a_reused_sequence_refuses_newer_readings_beside_a_member_of_0_5():
-    assert isinstance(restarted(features.V0_5).refusal(reusing(columns([21], [2.0]))), SequenceReused)
 
 
 def test_a_reused_sequence_refuses_readings_of_a_deleted_series():

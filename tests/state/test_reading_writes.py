@@ -91,25 +91,17 @@ def test_a_batch_for_a_deleted_series_is_written_again_by_name():
     assert counts(node) == {"new": 1, "old": 2}
 
 
-def test_below_its_level_a_batch_becomes_columns_by_name_and_text_is_refused():
-    node = cluster(7)
-    made = operation(node, [OLD, NEW, OLD], [KEY], origins=[(OLD, b"")])
-    assert [(one.sensor, one.count) for one in made.write.columns] == [("old", 2), ("new", 1)]
-    with pytest.raises(errors.ConditionFailed, match="text needs feature level"):
-        operation(node, [name_id(0, TEXT_KIND)], [text_key(KEY)], texts=[b"on"])
-
-
-@pytest.mark.parametrize("level", [3, 7, 11])
+@pytest.mark.parametrize("level", [features.FIRST, features.OLDEST])
 @pytest.mark.parametrize("lengths", [[1], [1, 1, 1], [3], [1, 70, 2]])
 def test_a_retry_counts_once_also_after_the_level_has_risen(level, lengths):
     def write(value):
         parts = [columns(list(range(n)), [value] * n, "ab"[place % 2]) for place, n in enumerate(lengths)]
-        return node.state.with_refs(write_readings(parts, producer_id="p", sequence=1))
+        return write_readings(parts, producer_id="p", sequence=1)
 
     node = cluster(level)
     assert node.apply(write(1.0)).results[0].verdict is Verdict.APPLIED
     node.raise_level()
-    assert not write(1.0).HasField("write")
+    assert not node.state.with_refs(write(1.0)).HasField("write")
     assert node.apply(write(1.0)).results[0].verdict is Verdict.DUPLICATE
     assert isinstance(node.apply(write(2.0)).results[0].error, errors.SequenceReused)
 

@@ -1,7 +1,6 @@
 """Reads of the state that depend on clocks, upgrades and deletes."""
 
-import pytest
-
+from appliance import features
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.descriptions.layer import Layer
@@ -38,23 +37,21 @@ def test_a_reading_after_a_clock_was_set_back_is_the_latest():
         ]
 
 
-@pytest.mark.parametrize("level", [11, 14])
-def test_a_reading_of_the_future_that_an_older_level_stored_rings_no_alarm_and_hides_none(level):
-    node = Cluster(level=7)
+def test_a_reading_of_the_future_from_before_the_first_raise_rings_no_alarm_and_hides_none():
+    node = Cluster(level=features.FIRST)
     node.commit(write([YEAR_2036], [9.0]))
-    node.raise_level(level)
+    node.raise_level()
     node.commit(set_alarm(HIGH), write([NOW], [1.0]))
     assert [instance.is_bad for instance in node.state.alarms.instances.values()] == [False]
     node.commit(write([NOW + 1], [9.0]))
     assert [instance.is_bad for instance in node.state.alarms.instances.values()] == [True]
 
 
-@pytest.mark.parametrize(("level", "left"), [(7, 2), (11, 1), (14, 1)])
-def test_an_alarm_ends_with_the_last_span_of_its_series(level, left):
-    home = Home(HIGH, level=level)
+def test_an_alarm_ends_with_the_last_span_of_its_series():
+    home = Home(HIGH)
     home.commit(write([1], [9.0], "a"), write([1], [9.0], "b"))
     home.commit(span_delete(home, ("a", "m"), 0, 9))
-    assert len(home.state.alarms.instances) == left
+    assert len(home.state.alarms.instances) == 1
 
 
 def test_no_alarm_watches_a_replaced_and_hidden_series_until_it_is_deleted_and_written_anew():

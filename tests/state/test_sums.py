@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.errors import Overloaded
 from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row
@@ -37,9 +37,11 @@ def _small_sums(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access, "SCOPES_TOTAL_BYTES_MAX", 10)
 
 
-def restart_at_the_newest_level(node: Cluster) -> None:
-    node.raise_level()
-    node.reopen()
+def unbounded(monkeypatch: pytest.MonkeyPatch, limit: str) -> Cluster:
+    """Return a cluster that may store more than a limit allows, until it restarts."""
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, limit, 10 * SHARED_BYTES)
+        return Cluster()
 
 
 def fits(node: Cluster, operation: command_pb2.Operation) -> bool:
@@ -67,7 +69,7 @@ def test_long_origins_share_a_pool_and_short_ones_are_always_kept() -> None:
     assert OriginProblems().problems(node.state.origins, 0) == []
     assert not keeps_origin(node, "b", 201)
     assert keeps_origin(node, "c", 200)
-    restart_at_the_newest_level(node)
+    node.reopen()
     assert not keeps_origin(node, "d", 1)
     assert keeps_origin(node, "e", 0)
     assert [each.code for each in OriginProblems().problems(node.state.origins, 0)] == ["origins_full"]
@@ -75,10 +77,10 @@ def test_long_origins_share_a_pool_and_short_ones_are_always_kept() -> None:
     assert keeps_origin(node, "b", 201)
 
 
-def test_origins_above_the_bound_stay_after_an_upgrade() -> None:
-    node = Cluster(level=features.V0_2)
+def test_stored_origins_above_the_bound_stay(monkeypatch) -> None:
+    node = unbounded(monkeypatch, "ORIGINS_SHARED_BYTES")
     assert keeps_origin(node, "a", 3 * SHARED_BYTES)
-    restart_at_the_newest_level(node)
+    node.reopen()
     assert keeps_origin(node, "a", 3 * SHARED_BYTES)
     assert not keeps_origin(node, "b", 1)
 
@@ -90,14 +92,12 @@ def label(sensor: str, shared_bytes: int) -> command_pb2.Operation:
     return set_series(sensor, "m", unit="", labels=labels)
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
-def test_long_labels_share_a_pool(level: int) -> None:
-    node = Cluster(level=level)
-    is_unbounded = level < features.V0_3
+def test_long_labels_share_a_pool() -> None:
+    node = Cluster()
     assert fits(node, label("a", SHARED_BYTES))
-    assert fits(node, label("b", 1)) == is_unbounded
-    restart_at_the_newest_level(node)
-    assert (node.state.find_series("b", "m") is not None) == is_unbounded
+    assert not fits(node, label("b", 1))
+    node.reopen()
+    assert node.state.find_series("b", "m") is None
     assert fits(node, label("a", SHARED_BYTES))
     assert fits(node, label("c", 0))
     assert not fits(node, label("d", 1))
@@ -115,17 +115,15 @@ def token(name: str, glob: str) -> command_pb2.Operation:
     return command_pb2.Operation(create_token=create)
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
-def test_the_globs_of_tokens_and_the_time_zones_have_a_total(level: int) -> None:
-    node = Cluster(level=level)
+def test_the_globs_of_tokens_and_the_time_zones_have_a_total() -> None:
+    node = Cluster()
     zones = [set_zone(ZoneOffsets(name, ((0, 0),))) for name in ("A", "B", "C", "D")]
-    is_unbounded = level < features.V0_3
-    assert [fits(node, zone) for zone in zones[:3]] == [True, True, is_unbounded]
-    assert [fits(node, token("a", "x" * 10)), fits(node, token("b", "x"))] == [True, is_unbounded]
-    restart_at_the_newest_level(node)
+    assert [fits(node, zone) for zone in zones[:3]] == [True, True, False]
+    assert [fits(node, token("a", "x" * 10)), fits(node, token("b", "x"))] == [True, False]
+    node.reopen()
     assert (len(node.state.access.tokens), len(node.state.retention.policies.zones.offsets)) == (
-        1 + is_unbounded,
-        2 + is_unbounded,
+        1,
+        2,
     )
     assert [fits(node, zones[0]), fits(node, zones[3])] == [True, False]
     assert [fits(node, token("c", "x")), fits(node, token("d", ""))] == [False, True]
@@ -138,7 +136,7 @@ def test_short_origins_and_labels_have_a_total_too(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(limits, "LABELS_TOTAL_BYTES", 2 * limits.LABELS_OWN_BYTES)
     node = Cluster()
     for sensor, has_space in (("a", True), ("b", True), ("c", False)):
-        restart_at_the_newest_level(node)
+        node.reopen()
         assert keeps_origin(node, sensor, 0) == has_space
         assert fits(node, label(sensor, 0)) == has_space
     assert [each.code for each in OriginProblems().problems(node.state.origins, 0)] == ["origins_full"]
@@ -165,7 +163,7 @@ def test_long_last_texts_share_a_pool() -> None:
     assert not takes_texts(node, c=100, d=101)
     assert node.state.series_limit.text_count == 2
     assert takes_texts(node, c=100, d=100)
-    restart_at_the_newest_level(node)
+    node.reopen()
     assert not takes_texts(node, a=501)
     assert takes_texts(node, a=500, e=0)
     assert takes_texts(node, a=-100)
@@ -173,10 +171,10 @@ def test_long_last_texts_share_a_pool() -> None:
     assert [takes_texts(node, f=801), takes_texts(node, f=800)] == [False, True]
 
 
-def test_last_texts_above_the_bound_stay_and_may_be_replaced_after_an_upgrade() -> None:
-    node = Cluster(level=features.V0_2)
+def test_stored_last_texts_above_the_bound_stay_and_may_be_replaced(monkeypatch) -> None:
+    node = unbounded(monkeypatch, "LAST_TEXTS_SHARED_BYTES")
     assert takes_texts(node, a=800, b=800)
-    restart_at_the_newest_level(node)
+    node.reopen()
     assert takes_texts(node, a=800, b=799)
     assert not takes_texts(node, c=1)
 
@@ -191,9 +189,8 @@ def test_an_input_leaves_out_only_the_texts_that_do_not_fit() -> None:
     assert builder.losses.counts == {"text": 1}
 
 
-@pytest.mark.parametrize("level", [features.V0_2, features.V0_3])
-def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: int) -> None:
-    node = Cluster(level=level)
+def test_silent_producers_lose_their_details_but_no_write_counts_twice() -> None:
+    node = Cluster()
 
     def put(producer: str, sequence: int) -> OperationResult:
         return node.result(put_key("k", b"", producer_id=producer, sequence=sequence))
@@ -202,6 +199,5 @@ def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: in
         indexes = [put(producer, sequence).index for sequence in range(1, 21)]
         node.reopen()
     repeated = [put(producer, 1) for producer in "abc"]
-    assert {each.verdict for each in repeated} == {Verdict.DUPLICATE}
-    assert [bool(each.index) for each in repeated] == [level < features.V0_3, True, True]
+    assert [each.verdict for each in repeated] == [Verdict.REFUSED, Verdict.DUPLICATE, Verdict.DUPLICATE]
     assert put("a", 20).index == indexes[-1] - 40

@@ -12,7 +12,7 @@ from tests.state.fakes import Cluster
 
 def after_terms(terms: list[int], level: int = features.LEVEL) -> Cluster:
     node = Cluster(level=level)
-    for index, term in enumerate(terms, 3):
+    for index, term in enumerate(terms, node.state.position.index + 1):
         node.state.apply(index, term, b"")
     return node
 
@@ -35,8 +35,8 @@ def test_the_ends_are_kept_by_a_checkpoint() -> None:
     assert node.restored().term_ends == (Position(3, 1), Position(5, 3))
 
 
-def test_an_earlier_level_has_no_ends() -> None:
-    assert after_terms([1, 3, 3, 4], 13).state.term_ends == ()
+def test_there_are_no_ends_before_the_first_raise() -> None:
+    assert after_terms([1, 3, 3, 4], features.FIRST).state.term_ends == ()
 
 
 @pytest.mark.parametrize("count", [999, 1_000, 1_001])

@@ -3,7 +3,7 @@
 A name alone is not enough: `status` is also the exit code of a job, and `connected` the heartbeat of a script.
 Availability is a custom of MQTT, and a device announces it when it connects, not regularly.
 
-Invariant: `apply` uses `is_offline_at_zero`, `is_of_will` and `is_gateway_report` from features.V0_3 on, so a change
+Invariant: `apply` uses `is_offline_at_zero`, `is_of_will` and `is_gateway_report`, so a change
 of them needs a new feature level. That is why they do not use the well-known names of `devices/`.
 """
 

@@ -38,7 +38,7 @@ class AlarmChange(IntEnum):
 
     NO = auto()
     UNKNOWN = auto()
-    """The write is too large to check, or has the form of an older level. It waits only for the write budget."""
+    """The write is too large to check, or is no batch. It waits only for the write budget."""
 
     YES = auto()
 

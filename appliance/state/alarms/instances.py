@@ -140,7 +140,7 @@ class AlarmInstance:
 
     @property
     def arrived_ns(self) -> int:
-        """When the last new reading came, or NO_ARRIVAL. Only rules with a delay keep it, from features.V0_7 on."""
+        """When the last new reading came, or NO_ARRIVAL. Only rules with a delay keep it."""
         return self.since[self.since_at + ARRIVED]
 
     @property

@@ -92,7 +92,7 @@ class MeterSteps(Struct, frozen=True):
     def counted(self, values: Floats, following: float, kind: MeterKind | None) -> tuple[Floats, MeterSteps]:
         """Return the consumption from each value to the next, and the updated history. The values hold no outliers.
 
-        following: the value after the last, or infinity. kind: None below features.V0_4.
+        following: the value after the last, or infinity. kind: None for a stored window that has none.
         """
         before, after = values[:-1], values[1:]
         if kind is MeterKind.AMOUNT:

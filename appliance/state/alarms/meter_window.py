@@ -4,9 +4,9 @@ What a reading counts (meter_steps.py) may depend on the three readings after it
 amounts of older ones are added up in PARTS parts of the window. A long run of outliers is recognised only at its end.
 What it counted is then taken back.
 
-From features.V0_4 on, a window has a kind, and counts as readers do: a rise across a gap of more than an hour is
-spread over that gap. Below it, a reading after a gap that is longer than the window counts the window's share of its
-rise.
+A window has a kind, and counts as readers do: a rise across a gap of more than an hour is
+spread over that gap. A stored window may lack the kind until its next number. A gap that is longer than such a window
+counts the window's share of its rise.
 
 The window ends at the newest reading, by that reading's own time, so readings that waited in a queue are no burst.
 From that reading's arrival on it moves with the state's elapsed time, because many meters send nothing at rest.
@@ -105,7 +105,7 @@ class MeterWindow:
         record = record or Record()
         self.within_ns = within_ns
         self.kind = MeterKind(record.kind) if record.kind else None
-        """None below features.V0_4."""
+        """None if its record had none."""
 
         self._times: Times = np.array(record.times, np.int64)
         self._values: Floats = np.array(record.values, np.float64)
@@ -305,7 +305,7 @@ class MeterWindow:
         amounts = self._amounts()
         shift_ns = self._arrived_ns + self.within_ns - self._times.item(-1)
         self._leaving = []
-        # Earlier levels count -0 for a step from 0 to -0, and events store that.
+        # A window without a kind counts -0 for a step from 0 to -0, and events store that.
         newer = 0.0 if self.kind else -0.0
         for begin, end, amount in zip(*(column[::-1].tolist() for column in amounts), strict=True):
             self._leaving.append(Leaving(begin + shift_ns, end + shift_ns, amount, newer))

@@ -47,7 +47,7 @@ def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operati
 
 
 def set_known_kinds(kinds: Mapping[InstanceKey, MeterKind]) -> command_pb2.Operation:
-    """Return the operation that gives watched meters the kinds of their well-known names. It needs features.V0_5."""
+    """Return the operation that gives watched meters the kinds of their well-known names."""
     known = [
         command_pb2.TurnAlarms.KnownKind(alarm=alarm, sensor=sensor, metric=metric, kind=kind)
         for (alarm, sensor, metric), kind in kinds.items()
@@ -56,7 +56,7 @@ def set_known_kinds(kinds: Mapping[InstanceKey, MeterKind]) -> command_pb2.Opera
 
 
 def note_silences_told(keys: Iterable[InstanceKey], target: str, *, is_silent: bool) -> command_pb2.Operation:
-    """Return the operation that records a message about silent series, or its all-clear. It needs features.V0_5."""
+    """Return the operation that records a message about silent series, or its all-clear."""
     told = [
         command_pb2.TurnAlarms.SilenceTold(
             alarm=alarm, sensor=sensor, metric=metric, target=target, silent=is_silent
@@ -67,7 +67,7 @@ def note_silences_told(keys: Iterable[InstanceKey], target: str, *, is_silent: b
 
 
 def set_upload_intervals(intervals: Iterable[tuple[InstanceKey, int]]) -> command_pb2.Operation:
-    """Return the operation that records how far apart the batches of watched series come. It needs features.V0_6."""
+    """Return the operation that records how far apart the batches of watched series come."""
     operation = command_pb2.Operation(turn_alarms={})
     for (alarm, sensor, metric), nano in intervals:
         operation.turn_alarms.upload_intervals.add(alarm=alarm, sensor=sensor, metric=metric, nano=nano)
@@ -75,7 +75,7 @@ def set_upload_intervals(intervals: Iterable[tuple[InstanceKey, int]]) -> comman
 
 
 def end_silences(revived: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:
-    """Return an operation that ends silences whose device sends again. It needs features.V0_3."""
+    """Return an operation that ends silences whose device sends again."""
     operation = turn_alarms(revived, taker)
     for turn in operation.turn_alarms.turns:
         turn.ringing = False
@@ -88,7 +88,7 @@ def take_notices(
 ) -> command_pb2.Operation:
     """Return the operation that assigns open notifications to the member that will send them.
 
-    failure: why the last attempt failed. It needs features.V0_2.
+    failure: why the last attempt failed.
     """
     return command_pb2.Operation(
         take_notices=command_pb2.TakeNotices(notices=_names(notifications), taker=taker, failure=failure)
@@ -98,7 +98,7 @@ def take_notices(
 def close_notices(
     notifications: Iterable[NotificationKey], *, is_given_up: bool = False, failure: str = ""
 ) -> command_pb2.Operation:
-    """Return the operation that closes notifications as sent or given up. A failure text needs features.V0_2."""
+    """Return the operation that closes notifications as sent or given up."""
     return command_pb2.Operation(
         close_notices=command_pb2.CloseNotices(
             notices=_names(notifications), given_up=is_given_up, failure=failure

@@ -81,7 +81,7 @@ class Layer(Struct, frozen=True, kw_only=True, gc=False):
 EMPTY: Final = Layer()
 
 RESET_FIELDS: Final = frozenset(Layer.__struct_fields__) - {"meter_kind"}
-"""The names that an edit may reset. `kind` covers `meter_kind`, whose name older nodes would refuse."""
+"""The names that an edit may reset. `kind` covers `meter_kind`."""
 
 
 def rolled_meter_kind(kind: MeterKind, figure: str) -> MeterKind | None:

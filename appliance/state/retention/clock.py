@@ -4,8 +4,8 @@ It advances with the cluster's running time, and never passes the cluster's time
 off, and when a clock jumps ahead: nothing in the log tells the two apart. That *lag* only keeps more data. It is made
 up after a day with a synchronised clock, or when the owner confirms the cluster's time.
 
-Invariant: from features.V0_4 on, it depends on the applied entries alone. Below that level each node keeps
-its own, and the entry that raises the level brings the leader's.
+Invariant: it depends on the applied entries alone, from the first raise of the feature level on. That entry brings
+the leader's.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class RunningTime(NamedTuple):
 
 
 NOT_MEASURED: Final = RunningTime()
-"""That of an entry below features.V0_4. Its elapsed time counts instead."""
+"""That of an entry without a measurement. Its elapsed time counts instead."""
 
 
 class RetentionClock(NamedTuple):

@@ -1,4 +1,4 @@
-"""Evaluates the new windows of a round of roll-ups, as a batch of readings is evaluated. From features.V0_8 on.
+"""Evaluates the new windows of a round of roll-ups, as a batch of readings is evaluated.
 
 Invariant: a window is evaluated once, when it becomes the newest, and again only if it changes while it is the newest.
 Of a roll-up's first computation only the newest counts, however many rounds it takes. Loop thread only.

@@ -10,7 +10,7 @@ increases has what the meter's own readings counted in the row, after its correc
 A row cannot be computed again once its readings are gone. So a reader compares the checksum with today's kind and
 corrections, and estimates where they differ. Deleting a correction that came too late makes the rows exact again.
 
-Invariant: this format is durable, from features.V0_4 on.
+Invariant: this format is durable.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ class DeleteCounts:
         self.counters[_counter_of(sensor, metric)] += 1
 
     def stored(self) -> tuple[int, ...]:
-        """Return the counters for a checkpoint or a hash, or () while all are 0, as before their feature level."""
+        """Return the counters for a checkpoint or a hash, or () while all are 0."""
         return tuple(self.counters) if any(self.counters) else ()
 
 

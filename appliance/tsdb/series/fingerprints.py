@@ -4,8 +4,8 @@ Invariant: the checksum depends on the content, not on its form. A retry may com
 fewer refs of series or packs columns differently. That node may also give another time to a reading that came
 without one. So the time of a single reading is left out, and the times that the sender gave have `times_checksum`.
 
-From features.V0_1 on, several single readings have a checksum over columns. Earlier writes are recognized
-by `fingerprint_parts`. Pure functions.
+Several single readings have a checksum over columns. A stored record of a producer may have their
+`fingerprint_parts` instead. Pure functions.
 """
 
 from __future__ import annotations

@@ -93,7 +93,7 @@ class Extra(NamedTuple):
     cuts: drops of readings that no checkpoint has removed from the store yet, the earliest first. Older ones are void
     (`Head.stored_offset`).
 
-    is_from_mqtt: the broker or a source has created the series, at features.V0_3 or later.
+    is_from_mqtt: the broker or a source has created the series.
     """
 
     unit: str = ""

@@ -10,7 +10,6 @@ from itertools import accumulate
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.model import IMPORT_PRODUCER_PREFIX
 from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Condition, Rule
@@ -81,26 +80,6 @@ def test_an_import_adds_nothing() -> None:
     operation.producer_id, operation.sequence = IMPORT_PRODUCER_PREFIX + "0" * 32, 1
     home.commit(operation)
     assert home.state.alarms.state_counts(0) == {"running": 1}
-
-
-@pytest.mark.parametrize("size", [1, 100])
-def test_an_older_cluster_goes_by_arrival_alone(size: int) -> None:
-    home = Home(HOT, level=features.V0_5)
-    for some in batched(backlog([90.0] * 8), size):
-        send(home, some)
-    assert history(home) == []
-    assert [event.changed_time for event in home.wait(MINUTE)] == [0]
-
-
-@pytest.mark.parametrize("size", [1, 100])
-@pytest.mark.parametrize(("count", "fires"), [(4, False), (5, True)])
-def test_the_level_of_0_6_needs_four_intervals(size: int, count: int, fires: bool) -> None:
-    home = Home(HOT, level=features.V0_6)
-    send(home, backlog([20.0]))
-    home.wait(HOUR_NS)
-    for some in batched(backlog([20.0, *[90.0] * count, 20.0], 10 * MINUTE), size):
-        send(home, some)
-    assert len(history(home)) == fires
 
 
 @pytest.mark.parametrize("size", [1, 100])

@@ -3,25 +3,22 @@
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Sequence
 from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
-from appliance import features, limits
+from appliance import limits
 from appliance.state.alarms import links
 from appliance.state.alarms.instance_table import InstanceTable
-from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
-from appliance.state.operations import delete_series, write_readings
-from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.batches import Reading, as_listed, write_batch
+from appliance.state.operations import delete_series
+from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, YEAR_2036, Home
-from tests.state.fakes import NOW, columns, write
+from tests.state.fakes import NOW, write
 
 LOW = Rule("low", "*", "volts", Condition.BELOW, 200.0, 210.0)
 SILENT = Rule("silent", "*", "*", Condition.SILENT, for_ns=MINUTE)
@@ -48,14 +45,11 @@ def test_a_bad_value_amid_good_ones_rings_with_that_value_and_ends_after_a_good_
     assert list(map(sentence, home.wait(1))) == ["mains volts is back at 232"]
 
 
-@pytest.mark.parametrize(("level", "count"), [(features.V0_1, 0), (features.V0_2, 1)])
-def test_a_short_dip_in_writes_of_their_own_rings_from_the_level_of_batches_on(
-    level: int, count: int
-) -> None:
-    home = Home(LOW, level=level)
+def test_a_short_dip_in_writes_of_their_own_rings() -> None:
+    home = Home(LOW)
     home.commit(*(write([one.time], [float(one.value)], "mains", "volts") for one in volts(230, 0, 231)))
     home.wait(SECOND)
-    assert len(history(home)) == count
+    assert len(history(home)) == 1
 
 
 def test_alarms_begin_in_the_order_of_their_readings_and_then_of_their_names() -> None:
@@ -137,29 +131,3 @@ def test_the_instances_follow_their_series_when_the_table_is_packed() -> None:
     assert series.row == 0
     send(home, volts(*[0] * 50, sensor="kept", first=NOW + 2))
     assert history(home) == ["kept volts is 0, below 200"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("level", [features.V0_1, features.V0_2])
-@pytest.mark.parametrize("count", [60, pytest.param(200, marks=pytest.mark.long)])
-def test_a_list_of_an_older_level_is_judged_like_its_readings_by_name(level: int, count: int) -> None:
-    rules = LOW, replace(LOW, name="slow", for_ns=MINUTE), SILENT
-    listed, named = Home(*rules, level=level), Home(*rules, level=level)
-    rng = random.Random(level)
-    for step in range(count):
-        times = (listed.unix_ns, listed.unix_ns, NOW, YEAR_2036 if step > 0.75 * count else NOW)
-        values = (0.0, 205.0, 230.0, math.nan)
-        by_name = write_readings(
-            [
-                columns([rng.choice(times)], [rng.choice(values)], sensor, "volts")
-                for sensor in rng.sample("abcd", 4)
-            ]
-        )
-        other: list[command_pb2.Operation] = [set_alarm(rng.choice(rules))] if rng.random() < 0.1 else []
-        listed.commit(as_listed(listed.state, by_name) or by_name, *other)
-        named.commit(by_name, *other)
-        wait_ns = rng.choice((0, SECOND, MINUTE))
-        assert listed.wait(wait_ns) == named.wait(wait_ns)
-        assert listed.hash() == named.hash()
-    assert as_listed(listed.state, by_name)
-    assert history(listed)

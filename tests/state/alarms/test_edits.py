@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.state.alarms.operations import mute_alarm, set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Target
 from tests.state.alarms.home import FREEZER, MINUTE, SILENT, Home
@@ -13,8 +12,8 @@ from tests.state.alarms.home import FREEZER, MINUTE, SILENT, Home
 WARM = replace(FREEZER, for_ns=0)
 
 
-def ringing_home(level: int = features.LEVEL) -> Home:
-    home = Home(WARM, level=level)
+def ringing_home() -> Home:
+    home = Home(WARM)
     home.commit(set_alarm_target(Target("broker", "mqtt", "mqtt:home/alarms")))
     home.read(-5.0)
     return home
@@ -39,12 +38,6 @@ def test_a_muted_alarm_that_gets_a_longer_time_waits_for_it(rule) -> None:
     assert told(home) == []
     home.wait(60 * MINUTE)
     assert told(home) == [(True, ["phone"])]
-
-
-def test_a_cluster_of_an_earlier_level_forgets_the_mute_and_tells_no_broker() -> None:
-    home = ringing_home(features.V0_2)
-    home.commit(mute_alarm(WARM.name, for_ns=60 * MINUTE), set_alarm(WARM))
-    assert told(home) == [(True, ["broker", "phone"])]
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,12 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.model import MeterKind
+from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.meter_window import PARTS, MeterWindow
 from appliance.state.alarms.operations import set_alarm, set_known_kinds
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.descriptions.layer import Kind, Layer
-from appliance.state.operations import raise_feature_level
 from tests.state.alarms.home import MINUTE, SECOND, YEAR_2036, Home
 from tests.state.descriptions.changes import own
 from tests.state.fakes import NOW, write
@@ -138,12 +137,14 @@ def counts(home):
     return [alarms.value_of(one, home.state.elapsed_ns) for _, one in sorted(alarms.instances.items())]
 
 
-def test_a_count_goes_on_when_the_level_rises_and_then_takes_the_whole_rise_of_an_hour():
-    home = Home(TAP, level=features.V0_3)
+def test_a_stored_count_without_a_kind_goes_on_and_then_takes_the_whole_rise_of_an_hour(monkeypatch):
+    home = Home(TAP)
+    monkeypatch.setattr(InstanceTable, "meter_kind", lambda *_: None)
     home.commit(write([NOW - HOUR - MINUTE], [0.0]), write([NOW - MINUTE], [60.0]))
     home.commit(*(write([NOW - MINUTE + n], [60.0 + n]) for n in range(1, 5)))
     assert counts(home) == [10 + 4]
-    home.commit(raise_feature_level(features.V0_4), write([NOW], [65.0]))
+    monkeypatch.undo()
+    home.commit(write([NOW], [65.0]))
     home.reopen()
     assert counts(home) == [10 + 5]
     home.wait(HOUR)
@@ -151,10 +152,12 @@ def test_a_count_goes_on_when_the_level_rises_and_then_takes_the_whole_rise_of_a
     assert counts(home) == [60]
 
 
-def test_a_restart_keeps_the_count_if_the_first_reading_of_the_new_level_is_infinite():
-    home = Home(TAP, level=features.V0_3)
+def test_a_restart_keeps_a_count_without_a_kind_if_its_next_reading_is_infinite(monkeypatch):
+    home = Home(TAP)
+    monkeypatch.setattr(InstanceTable, "meter_kind", lambda *_: None)
     home.commit(write([NOW - HOUR - MINUTE], [0.0]), write([NOW - MINUTE], [60.0]))
-    home.commit(raise_feature_level(features.V0_4), write([NOW], [math.inf]))
+    monkeypatch.undo()
+    home.commit(write([NOW], [math.inf]))
     before = counts(home)
     home.reopen()
     assert counts(home) == before == [10]
@@ -180,14 +183,9 @@ def test_a_roll_up_counts_by_the_kind_that_it_inherits(kind, expected):
     assert counts(home) == expected
 
 
-@pytest.mark.parametrize(
-    ("level", "owned", "expected"),
-    [(features.V0_5, None, -1), (features.V0_4, None, 5), (features.V0_5, Kind.METER, 5)],
-)
-def test_a_count_goes_on_by_the_known_kind_from_its_level_unless_the_owner_overrules_it(
-    level, owned, expected
-):
-    home = Home(TAP, level=level)
+@pytest.mark.parametrize(("owned", "expected"), [(None, -1), (Kind.METER, 5)])
+def test_a_count_goes_on_by_the_known_kind_unless_the_owner_overrules_it(owned, expected):
+    home = Home(TAP)
     home.commit(own([("s", "m")], Layer(name="Grid", kind=owned)))
     home.commit(write([NOW - 9, NOW - 8], [100.0, 105.0]), set_known_kinds({("tap", "s", "m"): NET}))
     home.reopen()

@@ -47,7 +47,7 @@ def digest_of(seed: int) -> str:
 
 @pytest.mark.slow
 def test_a_meter_has_the_records_of_its_feature_level():
-    """Nodes of two versions diverge if this changes: other results need a level after features.V0_3."""
+    """Nodes of two versions diverge if this changes: other results need a new feature level."""
     assert (
         " ".join(map(digest_of, range(8)))
         == "af4b9ba7 9b05960a 0c34c957 6987731e e7ec9cb0 a85262b2 239109e9 ae993b22"

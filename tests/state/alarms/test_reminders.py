@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.state.alarms.episodes import episodes_of
 from appliance.state.alarms.operations import (
     close_notices,
@@ -23,8 +21,8 @@ HOUR = 60 * MINUTE
 WARM = Rule("warm", "*", "temperature", Condition.ABOVE, -10.0, -10.0, repeat_ns=HOUR)
 
 
-def ringing_home(rule: Rule = WARM, level: int = features.LEVEL) -> Home:
-    home = Home(rule, level=level)
+def ringing_home(rule: Rule = WARM) -> Home:
+    home = Home(rule)
     home.read(-5.0)
     return home
 
@@ -118,9 +116,8 @@ def test_alarms_that_are_due_stay_due_until_they_have_turned() -> None:
     assert reminded(home, 0) == ["freezer"]
 
 
-@pytest.mark.parametrize("level", [features.V0_1, features.V0_2])
-def test_events_are_marked_only_from_their_level_on(level: int) -> None:
-    home = ringing_home(replace(WARM, repeat_ns=0), level)
+def test_events_are_marked_as_muted_and_withdrawn() -> None:
+    home = ringing_home(replace(WARM, repeat_ns=0))
     home.wait(0)
     home.checkpoint()
     home.commit(mute_alarm("warm", for_ns=HOUR))
@@ -129,7 +126,7 @@ def test_events_are_marked_only_from_their_level_on(level: int) -> None:
     home.commit(delete_alarm("warm"))
     home.reopen()
     marks = [(event.muted, event.withdrawn_unix_nano) for event in home.state.alarms.events.by_id.values()]
-    assert marks == [(True, NOW) if level >= features.V0_2 else (False, 0)] * 2
+    assert marks == [(True, NOW)] * 2
 
 
 def test_an_episode_has_the_events_from_a_beginning_to_an_end() -> None:

@@ -25,7 +25,6 @@ from appliance.state.alarms.operations import (
 from appliance.state.alarms.records import event_key, without_open_messages
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series, write_readings
-from appliance.state.retention.policies import drop_readings
 from appliance.state.tables import Tables
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, Home
@@ -89,9 +88,9 @@ def test_late_readings_and_nan_change_nothing() -> None:
     assert len(home.wait(10 * MINUTE)) == 1
 
 
-def test_only_the_newest_reading_of_an_old_write_counts() -> None:
-    home = Home(FREEZER, level=7)
-    home.apply(write([1, 2, 3], [50.0, 60.0, -18.0], "freezer", "temperature"))
+def test_only_the_newest_reading_of_a_write_by_name_counts() -> None:
+    home = Home(FREEZER)
+    home.apply_unchanged(write([1, 2, 3], [50.0, 60.0, -18.0], "freezer", "temperature"))
     assert home.wait(60 * MINUTE) == []
 
 
@@ -143,20 +142,11 @@ def test_a_proposed_alarm_change_is_ignored_after_a_newer_reading() -> None:
     assert not home.state.alarms.events.by_id
 
 
-@pytest.mark.parametrize(
-    ("delete", "level"),
-    [
-        (delete_series("free*", "*"), features.LEVEL),
-        (delete_series("free*", "*"), 7),
-        # From features.V0_4 on, a drop leaves the reading that an alarm needs.
-        (drop_readings([("freezer", "temperature", 1 << 60)]), 13),
-    ],
-)
-def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take(delete, level: int) -> None:
-    home = Home(FREEZER, replace(SILENT, sensor="freezer"), level=level)
+def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take() -> None:
+    home = Home(FREEZER, replace(SILENT, sensor="freezer"))
     home.read(-5)
     home.wait(20 * MINUTE)
-    home.commit(delete)
+    home.commit(delete_series("free*", "*"))
     *_, first, second = home.state.alarms.events.by_id.values()
     assert {first.rule.name, second.rule.name} == {"freezer", "greenhouse"}
     assert (first.deleted, first.ringing, first.notices[0].taker) == (True, False, 0)
@@ -249,10 +239,10 @@ PHONES = replace(FREEZER, name="phones", sensor="phone*")
 ROOMS = replace(FREEZER, name="rooms", sensor="room*")
 
 
-def street(monkeypatch: pytest.MonkeyPatch, *rules: Rule, level: int = features.LEVEL) -> Home:
+def street(monkeypatch: pytest.MonkeyPatch, *rules: Rule) -> Home:
     """Return a home in which one alarm has used up a limit of 60, beside a reserve of 6."""
     monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 60)
-    home = Home(PHONES, *rules, level=level)
+    home = Home(PHONES, *rules)
     hear(home, "phone", 70)
     assert watched_count(home, PHONES) == 60
     return home
@@ -291,16 +281,6 @@ def test_an_edited_alarm_keeps_its_places_while_others_use_the_reserve(
     home.read(-18)
     assert watched_count(home, FREEZER) == 1
     home.commit(set_alarm(replace(ROOMS, limit=0.0)))
-
-
-def test_the_reserve_begins_with_its_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
-    home = street(monkeypatch, ROOMS, level=features.V0_2)
-    hear(home, "room", 1)
-    assert watched_count(home, ROOMS) == 0
-    home.raise_level(features.V0_3)
-    hear(home, "room", 1)
-    assert watched_count(home, ROOMS) == 1
-    assert home.state.alarms.rules["rooms"].left_out is None
 
 
 def test_a_restart_changes_nothing_about_the_reserve(monkeypatch: pytest.MonkeyPatch) -> None:

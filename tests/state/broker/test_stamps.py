@@ -90,11 +90,9 @@ def test_an_unchanged_retained_value_is_committed_once_in_each_epoch() -> None:
     assert counts == [1, 0, 1, 0]
 
 
-@pytest.mark.parametrize(
-    ("level", "behind", "verdict"), [(14, 0, "APPLIED"), (14, 1, "REFUSED"), (13, 1, "APPLIED")]
-)
-def test_a_merge_must_have_seen_the_one_before_it(level: int, behind: int, verdict: str) -> None:
-    node = c.serving_cluster(level=level)
+@pytest.mark.parametrize(("behind", "verdict"), [(0, "APPLIED"), (1, "REFUSED")])
+def test_a_merge_must_have_seen_the_one_before_it(behind: int, verdict: str) -> None:
+    node = c.serving_cluster()
     for writer, seen_index in ((1, 1), (2, node.state.position.index + 1 - behind)):
         span = {"writer": writer, "first_number": 1, "last_number": 1, "seen_index": seen_index}
         result = node.result(Operation(change_broker={"spool": span, "changes": [c.clear(str(writer))]}))

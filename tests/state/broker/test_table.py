@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.errors import ConditionFailed, CorruptData, WrittenByNewer
 from appliance.model import Verdict
 from appliance.replication.space.needs import frees_space, needs_space
@@ -29,9 +28,6 @@ from tests.state.broker import changes as c
 from tests.state.fakes import Cluster, write
 
 KEY = key_of("s", "m")
-
-with_and_without_stamps = pytest.mark.parametrize(("level", "stamps"), [(features.LEVEL, 1), (11, 0)])
-"""From features.V0_3 on, each change of a retained message also stores a stamp for its topic."""
 
 
 def operation(
@@ -132,11 +128,8 @@ def test_watches_see_the_readings_once() -> None:
     assert (columns.sensor, columns.metric, columns.values) == ("s", "m", np.array([1.5]).tobytes())
 
 
-@with_and_without_stamps
-def test_a_message_goes_with_its_last_place_and_a_session_takes_all_its_records(
-    level: int, stamps: int
-) -> None:
-    node = c.serving_cluster(level=level)
+def test_a_message_goes_with_its_last_place_and_a_session_takes_all_its_records() -> None:
+    node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
     apply_next(node, c.dequeue(3), c.advance(4, 17, is_released=True))
     node.reopen()
@@ -144,7 +137,7 @@ def test_a_message_goes_with_its_last_place_and_a_session_takes_all_its_records(
     assert (place.number, place.packet_id, place.is_released) == (4, 17, True)
     apply_next(node, c.end(1), c.end(2), c.no_will("c1"), c.clear("a/b"))
     node.checkpoint()
-    assert (node.store.count("broker"), node.state.broker.sessions.queued_bytes) == (1 + stamps, 0)
+    assert (node.store.count("broker"), node.state.broker.sessions.queued_bytes) == (2, 0)
     node.restart()
     assert node.state.broker.next_number == 5
 
@@ -201,15 +194,14 @@ def test_a_full_queue_does_not_cost_the_other_sessions_their_places() -> None:
     assert c.contents_of(table)[-1] == c.enqueue(b"b", {5: 2})
 
 
-@with_and_without_stamps
-def test_a_checkpoint_writes_only_what_changed(level: int, stamps: int) -> None:
-    node = c.serving_cluster(level=level)
+def test_a_checkpoint_writes_only_what_changed() -> None:
+    node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
     node.checkpoint()
     assert node.state.checkpoint_cost() == 0
     apply_next(node, c.retain("a/b", b"21"), c.enqueue(b"soon", {5: 1}), c.dequeue(5), c.no_will("c1"))
     apply_next(node, c.retain("new", b"1"))
-    assert checkpoint_writes(node) == ([0, 7, *[7, 7] * stamps], [6])
+    assert checkpoint_writes(node) == ([0, 7, 7, 7], [6])
     assert checkpoint_writes(node) == ([], [])
 
 
@@ -259,12 +251,11 @@ def golden_records() -> list[tuple[bytes, bytes]]:
     return [(bytes.fromhex(key), bytes.fromhex(value)) for key, value in GOLDEN.items()]
 
 
-@with_and_without_stamps
-def test_the_records_have_their_golden_bytes(level: int, stamps: int) -> None:
-    node = c.serving_cluster(level=level)
+def test_the_records_have_their_golden_bytes() -> None:
+    node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
     stamp = golden_records()[-1][0] + b"s", bytes.fromhex("01 0000000000000001 0000000000000001")
-    assert list(node.state.broker.capture()) == golden_records() + [stamp] * stamps
+    assert list(node.state.broker.capture()) == [*golden_records(), stamp]
     table = BrokerTable()
     table.load(golden_records())
     assert c.contents_of(table) == c.one_of_each()

@@ -7,7 +7,7 @@ from itertools import permutations
 
 import pytest
 
-from appliance import errors, features, limits
+from appliance import errors, limits
 from appliance.devices.descriptions import Descriptions
 from appliance.model import MeterKind
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer, with_words
@@ -153,9 +153,9 @@ def test_deleting_a_series_deletes_only_the_owners_fields_of_it(globs: tuple[str
     assert (table.owner.of_device("d").room, table.discovery.of_series(SERIES).device) == ("R", "d")
 
 
-def rolled_up(feature_level: int = features.LEVEL) -> Cluster:
+def rolled_up() -> Cluster:
     """Return a node with a described series and two roll-ups of it."""
-    node = Cluster(level=feature_level)
+    node = Cluster()
     node.commit(*(write([0], [1.0], "s", metric) for metric in ("m", "m@1h.min", "m@1h.max")))
     node.commit(own([SERIES], Layer(name="N", unit="kWh", kind=Kind.METER, pinned=True)))
     return node
@@ -187,18 +187,15 @@ def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[
     ],
     ids=["globs", "listed", "policy", "span"],
 )
-@pytest.mark.parametrize(("level", "unit"), [(features.LEVEL, "mm"), (11, "cm")])
-def test_roll_ups_take_the_stored_unit_of_their_deleted_series(
-    delete: Operation, level: int, unit: str
-) -> None:
-    node = Cluster(level=level)
+def test_roll_ups_take_the_stored_unit_of_their_deleted_series(delete: Operation) -> None:
+    node = Cluster()
     metrics = ("d_cm", "d_cm@1h.max", "d_cm@1h.count")
     node.commit(*(write([0], [1.0], "s", metric) for metric in metrics))
     node.commit(set_series("s", "d_cm", unit="mm", labels={}))
     node.checkpoint()
     node.commit(delete)
     node.reopen()
-    assert [Descriptions(node.state).describe("s", metric).unit for metric in metrics[1:]] == [unit, ""]
+    assert [Descriptions(node.state).describe("s", metric).unit for metric in metrics[1:]] == ["mm", ""]
     node.commit(set_series("s", "d_cm", unit="m", labels={}))
     assert Descriptions(node.state).describe("s", metrics[1]).unit == "m"
 
@@ -210,12 +207,9 @@ def test_deleting_only_the_roll_ups_leaves_the_owners_unit() -> None:
     assert unit_of(node) == "kWh"
 
 
-@pytest.mark.parametrize(("level", "metric"), [(features.LEVEL, "m*"), (11, "m")])
-def test_the_owners_unit_goes_together_with_the_roll_ups_or_at_an_older_level(
-    level: int, metric: str
-) -> None:
-    node = rolled_up(level)
-    node.commit(delete_series("s", metric))
+def test_the_owners_unit_goes_together_with_the_roll_ups() -> None:
+    node = rolled_up()
+    node.commit(delete_series("s", "m*"))
     assert node.state.descriptions.owner.of_series(SERIES) is EMPTY
 
 

@@ -11,47 +11,49 @@ from appliance.state.alarms import operations as alarms
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction, delete_correction
 from appliance.state.descriptions.layer import Layer
-from appliance.state.operations import delete_key, delete_listed_series, expire_keys, put_key
+from appliance.state.operations import (
+    delete_key,
+    delete_listed_series,
+    encode_command,
+    expire_keys,
+    put_key,
+    raise_feature_level,
+)
 from appliance.state.settings import operations as settings
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX
 from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches, ServingNode
-from tests.state.alarms.batches import Reading, as_listed, write_batch
+from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import LEADER, MINUTE, PHONE, SECOND
 from tests.state.broker import changes as broker
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
 from tests.state.descriptions.changes import discover, own, own_device
-from tests.state.fakes import RELEASED_LEVELS, Cluster, write
+from tests.state.fakes import NOW, Cluster, write
 from tests.state.random_operations import OPTIONS, random_operation
 from tests.state.releases.replay import STEPS
 
-RULES = {
-    features.V0_1: [
-        Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0),
-        Rule("low", "[ab]", "?", Condition.BELOW, 2.0, 4.0, MINUTE),
-        Rule("silent", "*", "m", Condition.SILENT, for_ns=2 * MINUTE),
-    ],
-    features.V0_2: [
-        Rule("open", "*", "m", Condition.IS, text="open"),
-        Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0, repeat_ns=MINUTE),
-    ],
-    features.V0_3: [Rule("tap", "*", "m", Condition.COUNTS_ABOVE, 6.0, 6.0, within_ns=10 * MINUTE)],
-}
-"""Rules by the feature level that they need."""
+RULES = [
+    Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0),
+    Rule("low", "[ab]", "?", Condition.BELOW, 2.0, 4.0, MINUTE),
+    Rule("silent", "*", "m", Condition.SILENT, for_ns=2 * MINUTE),
+    Rule("open", "*", "m", Condition.IS, text="open"),
+    Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0, repeat_ns=MINUTE),
+    Rule("tap", "*", "m", Condition.COUNTS_ABOVE, 6.0, 6.0, within_ns=10 * MINUTE),
+]
+FIRST_KINDS = ("put", "delete", "expire", "create_token", "revoke_token")
+"""Those of `_changes` that 0.8.0 proposes before the first raise."""
 
 
 def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str]:
-    """Return steps for `replay`. With an odd seed, the cluster also has the level of each earlier release."""
+    """Return steps for `replay`. With an odd seed, the cluster stays at the first level for long."""
     rng = Random(seed)
     node = Cluster(OPTIONS, level=features.FIRST)
-    levels = [one for one in RELEASED_LEVELS if one < level and seed % 2] + [level]
-    numbers = sorted(rng.sample(range(entry_count // 2 if seed % 2 else 5), len(levels)))
-    raised_at = dict(zip(numbers, levels, strict=True))
+    raised_at = rng.randrange(25 if seed % 2 else 5)
     history = []
     for number in range(entry_count):
-        if number in raised_at:
-            node.raise_level(raised_at[number])
+        if number == raised_at:
+            node.raise_level(level)
         else:
             operations = [_proposed(rng, node) for _ in range(rng.randint(1, 3))]
             node.apply(*operations, elapsed_ns=rng.choice([0, SECOND, SECOND, MINUTE]))
@@ -63,8 +65,8 @@ def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str
 
 
 def _proposed(rng: Random, node: Cluster) -> Operation:
-    level = node.state.feature_level
-    if rng.random() < (0.8 if level < features.V0_1 else 0.35):
+    is_first = node.state.feature_level == features.FIRST
+    if rng.random() < (0.8 if is_first else 0.35):
         operation = random_operation(rng, node)
         # After a drop into the last window of time, the releases fail at their next checkpoint.
         for drop in operation.drop_readings.series:
@@ -74,10 +76,20 @@ def _proposed(rng: Random, node: Cluster) -> Operation:
     else:
         changes = _changes(rng, node)
         operation = rng.choice(
-            [one for one in changes if features.REQUIRED.get(one.WhichOneof("kind"), 0) <= level]
+            [one for one in changes if not is_first or one.WhichOneof("kind") in FIRST_KINDS]
         )
-    is_listing = features.V0_1 <= level < features.V0_2
-    return (is_listing and as_listed(node.state, operation)) or operation
+    return operation
+
+
+def after_upgrade(history: list[str], store: dict, level: int) -> list[str]:
+    """Return an older release's history with a raise to `level` right after the entries that its store holds."""
+    commands = [step for step in history if step not in STEPS]
+    held_count = store["index"] - 1
+    raised = encode_command(
+        [raise_feature_level(level, NOW)], time_unix_nano=NOW + DAY_NS // 24, elapsed_nano=0
+    ).hex()
+    later = commands[held_count : held_count + 25]
+    return [*commands[:held_count], raised, "look", *later, "checkpoint", "compact", "restart", "look"]
 
 
 def _present_readings(rng: Random, node: Cluster) -> Operation:
@@ -86,7 +98,7 @@ def _present_readings(rng: Random, node: Cluster) -> Operation:
         node.unix_ns + rng.choice([0, 1, 2, 3, -MINUTE, 10 * MINUTE]) for _ in range(rng.choice([1, 1, 4]))
     ]
     values = rng.choices([0.0, 3.5, 4.5, 9.0, 20.0, float("nan")], k=len(times))
-    if node.state.feature_level >= features.V0_2 and rng.random() < 0.3:
+    if node.state.feature_level > features.FIRST and rng.random() < 0.3:
         texts = ["open", "shut", "a text that is stored apart"]
         return write_batch(
             node.state, [Reading(rng.choice("ab"), "m", time, rng.choice(texts)) for time in times]
@@ -95,17 +107,10 @@ def _present_readings(rng: Random, node: Cluster) -> Operation:
 
 
 def _changes(rng: Random, node: Cluster) -> list[Operation]:
-    """Return operations on everything but readings. Those of a later level than the node's are among them."""
+    """Return operations on everything but readings."""
     state, now = node.state, node.unix_ns
     key, sensor, number = rng.choice("kl"), rng.choice("abc"), rng.randint(1, 3)
-    rule = rng.choice(
-        [
-            one
-            for level, some in RULES.items()
-            if level <= max(state.feature_level, features.V0_1)
-            for one in some
-        ]
-    )
+    rule = rng.choice(RULES)
     due = state.alarms.schedule.review(state.elapsed_ns, silences_from_ns=0).due
     event = state.alarms.events.last_id, PHONE.name
     correction = rng.choice(

@@ -9,22 +9,22 @@ tests/data/releases does for test_releases.py.
 from __future__ import annotations
 
 import json
-import lzma
 import runpy
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.state.releases import replay
+from appliance import features
+from tests.state.releases import recordings, replay
 from tests.state.releases.fleets import fleet_history
-from tests.state.releases.histories import random_history
+from tests.state.releases.histories import after_upgrade, random_history
+from tests.state.releases.recordings import OLDER_LEVELS, save
 from tests.state.releases.subjects import SUBJECTS, subject_history
 
 SEED_COUNT = 20
 RECORDED_COUNT = 2
-SUBJECTS_FROM_LEVEL = 13
-FLEETS_FROM_LEVEL = 17
 RECORDED_FLEET_COUNT = 6
+YOUNG_COUNT = 20
 
 
 def check_lines(found: list[str | None], expected: list[str | None]) -> None:
@@ -36,7 +36,7 @@ def check_lines(found: list[str | None], expected: list[str | None]) -> None:
 
 def _replay_in(tree: Path, jobs: list[tuple[object, ...]], function: str = "replay") -> list:
     done = subprocess.run(
-        [tree / ".venv/bin/python", "-P", replay.__file__, function],
+        [tree / ".venv/bin/python", "-BP", replay.__file__, function],
         env={"PYTHONPATH": f"{tree}:{tree}/generated"},
         input=json.dumps(jobs).encode(),
         stdout=subprocess.PIPE,
@@ -53,8 +53,7 @@ def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
     for history, lines in recorded.values():
         check_lines(replay.replay_subject(history), lines)
     print(f"level {level}: the same answers to {len(recorded)} histories of single subjects")
-    if folder:
-        (folder / f"subjects-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
+    save(folder, level, "subjects", recorded)
 
 
 def compare_fleets(tree: Path, level: int, folder: Path | None) -> None:
@@ -64,12 +63,44 @@ def compare_fleets(tree: Path, level: int, folder: Path | None) -> None:
     for history, lines in recorded:
         check_lines(replay.replay_fleet(history), lines)
     print(f"level {level}: the same answers to {len(recorded)} histories of many sensors")
-    if folder:
-        (folder / f"fleets-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
+    save(folder, level, "fleets", recorded)
+
+
+def compare_young(tree: Path, level: int, folder: Path | None) -> None:
+    histories = [random_history(level, 2 * seed + 3, entry_count=35) for seed in range(YOUNG_COUNT)]
+    answers = _replay_in(tree, [(history,) for history in histories])
+    recorded = [{"history": history, **theirs} for history, theirs in zip(histories, answers, strict=True)]
+    for theirs in recorded:
+        check_lines(replay.replay(theirs["history"])["lines"], theirs["lines"])
+    print(f"level {level}: the same answers to {len(recorded)} histories with many entries before the raise")
+    save(folder, level, "young", recorded)
+
+
+def upgrades(older_level: int, level: int) -> list[tuple[list[str], dict]]:
+    """Return the stores of an older release, each with a history that goes on from it at `level`."""
+    return [
+        (after_upgrade(one["history"], store, level), store)
+        for one in recordings.recorded(older_level)
+        for store in one["stores"]
+    ]
+
+
+def compare_upgrades(tree: Path, level: int, folder: Path | None) -> None:
+    recorded = {}
+    for older_level in OLDER_LEVELS:
+        jobs = upgrades(older_level, level)
+        recorded[older_level] = [theirs["lines"] for theirs in _replay_in(tree, jobs)]
+        for job, lines in zip(jobs, recorded[older_level], strict=True):
+            check_lines(replay.replay(*job)["lines"], lines)
+    print(f"level {level}: the same answers from the stores of {len(recorded)} older releases")
+    save(folder, level, "upgrades", recorded)
 
 
 def main(tree: Path, folder: Path | None = None) -> None:
     level = runpy.run_path(str(tree / "appliance/features.py"))["LEVEL"]
+    if level < features.OLDEST:
+        print(f"level {level}: not compared, because no node of it can be a peer")
+        return
     recorded = []
     for seed in range(RECORDED_COUNT if folder else SEED_COUNT):
         print(f"level {level}, seed {seed}", end="\r", flush=True)
@@ -80,12 +111,11 @@ def main(tree: Path, folder: Path | None = None) -> None:
             check_lines(other["lines"], theirs["lines"])
         recorded.append({"history": history, **theirs})
     print(f"level {level}: the same answers to {len(recorded)} histories, also from each other's stores")
-    if folder:
-        (folder / f"level-{level}.json.xz").write_bytes(lzma.compress(json.dumps(recorded).encode()))
-    if level >= SUBJECTS_FROM_LEVEL:
-        compare_subjects(tree, level, folder)
-    if level >= FLEETS_FROM_LEVEL:
-        compare_fleets(tree, level, folder)
+    save(folder, level, "level", recorded)
+    compare_young(tree, level, folder)
+    compare_upgrades(tree, level, folder)
+    compare_subjects(tree, level, folder)
+    compare_fleets(tree, level, folder)
 
 
 if __name__ == "__main__":

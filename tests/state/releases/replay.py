@@ -1,7 +1,7 @@
 """Replays a history on the state machine of any version, and notes all that it answers.
 
 A release runs this file too, as a script in its own source tree. So it imports from the tests only the store
-in memory, and knows the names that each release had.
+in memory.
 
 A history is a list of steps: a command in hex, or the name of a method of `Replay`.
 """
@@ -17,26 +17,17 @@ from unittest.mock import patch
 from appliance import state
 from appliance.model import Position
 from appliance.storage.store import StoreBatch
-
-try:
-    from appliance.tsdb.query import spec
-except ImportError:  # Before feature level 11.
-    spec = state
-try:
-    from appliance.storage.memory import MemoryDisk, MemoryStore
-except ImportError:  # After feature level 13.
-    from tests.storage.memory import MemoryDisk, MemoryStore
+from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.query import spec
+from tests.storage.memory import MemoryDisk, MemoryStore
 
 STEPS = ("checkpoint", "compact", "restart", "look")
-"""No entry comes during a checkpoint: up to level 13, a release may then store a later state of an alarm."""
 
 
 def small_options(**changes):
-    """Return bounds that a short history reaches, in the terms of any version."""
+    """Return bounds that a short history reaches."""
     options = {"series_max": 24, "producers_max": 3, "page_bytes": 160, **changes}
-    if segments := getattr(state.StateOptions(), "segments", None):
-        options["segments"] = type(segments)(1 << 19, 4, 2, 20, 400, 2)
-    return state.StateOptions(**options)
+    return state.StateOptions(segments=SegmentSizes(1 << 19, 4, 2, 20, 400, 2), **options)
 
 
 def answers(machine, read):
@@ -110,14 +101,13 @@ class Replay:
 
     def checkpoint(self):
         work, read = self._state.capture_checkpoint(), self._store.snapshot
-        for batch in work.batches(read) if hasattr(work, "batches") else [work.batch(read)]:
+        for batch in work.batches(read):
             self._store.commit(batch)
         self._state.checkpoint_done(work)
 
     def compact(self):
-        compact_some = getattr(self._state, "compact_some", None) or getattr(self._state, "merge_some", None)
-        if compact_some and (part := compact_some(self._store.snapshot, bytes_max=2_000)):
-            self._store.commit(part.changes if hasattr(part, "changes") else part.batch)
+        if part := self._state.compact_some(self._store.snapshot, bytes_max=2_000):
+            self._store.commit(part.changes)
             self._state.moved(part)
 
     def restart(self):
@@ -137,7 +127,7 @@ def replay(history, stored=None):
     return result
 
 
-# The histories of subjects.py. They need a release with feature level 13 or higher.
+# The histories of subjects.py.
 
 SMALL_LIMITS = {
     "ALARM_INSTANCES_MAX": 6, "ALARM_METERS_MAX": 3, "ALARM_EVENTS_MAX": 4, "SERIES_PER_RESERVED": 2,
@@ -180,11 +170,9 @@ def facts(machine):
     yield [one.key for one in review.due], schedule.next_ns, review.entry_every_ns, is_timely
     for key, one in sorted(alarms.instances.items()):
         yield key, one.state(now_ns), one.is_recovering, one.shown_since_unix_ns, alarms.value_of(one, now_ns)
-        due_at_ns = one.due_at_ns if hasattr(one, "due_at_ns") else one.turns_at_ns
-        yield one.since_ns, due_at_ns, one.entry_every_ns, one.muted_until_ns, one.remind_at_ns
+        yield one.since_ns, one.due_at_ns, one.entry_every_ns, one.muted_until_ns, one.remind_at_ns
     yield alarms.records()
-    notified_names = getattr(alarms, "notified_names", None) or alarms.told_names
-    yield alarms.events.open_count, sorted(notified_names("json")), sorted(alarms.ahead.items())
+    yield alarms.events.open_count, sorted(alarms.notified_names("json")), sorted(alarms.ahead.items())
     yield machine.due_expirations(), machine.next_expiry_elapsed_ns(), machine.key_bytes
     yield [machine.producer_highest("p", token) for token in ("", "s", "t", "new")]
     yield (

@@ -10,9 +10,8 @@ from random import Random
 
 from appliance.model import ValueType
 from appliance.state.alarms.operations import end_silences, turn_alarms
-from appliance.state.broker.latest_times import latest_checksum
 from appliance.state.corrections import add_correction
-from appliance.tsdb.encoding.batch_codec import decode_batch, encode_batch
+from appliance.tsdb.encoding.batch_codec import encode_batch
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.alarms.batches import Reading, batch_of, write_batch
@@ -369,10 +368,6 @@ def broker(node):
     span = {"writer": writer, "first_number": first, "last_number": first + 1, "time_unix_nano": node.time()}
     span["stamp"] = {"epoch": 1, "sequence": max(sequence - one(0, 0, 1, 3, 9), 0)}
     merge = node.change_broker(node.some(retained, 1, 3), readings, spool=span, epoch=0, sequence=0, writer=0)
-    if readings:
-        # The table of the series is not public, and a merge of release 0.3.0 had it.
-        checksum = latest_checksum(state._tables.series, decode_batch(merge.change_broker.readings).batch)
-        merge.change_broker.spool.latest_checksum = checksum + one(0, 0, 1)
     return [
         *serve(node),
         *[node.change_broker(node.some(changes, 1, 4, 8), readings)] * 10,

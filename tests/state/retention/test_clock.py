@@ -83,7 +83,7 @@ def test_it_follows_a_clock_back_but_not_forward_again() -> None:
     assert lag_after((-40 * DAY_NS, 1, 1), (40 * DAY_NS, 1, 1)) == 40 * DAY_NS
 
 
-@pytest.mark.parametrize("level", [features.V0_3, features.V0_4])
+@pytest.mark.parametrize("level", [features.FIRST, features.OLDEST])
 @pytest.mark.parametrize("first_ns", [1, START_NS], ids=["clock never set", "clock set"])
 @pytest.mark.parametrize("restored_after", range(1, 6))
 def test_a_state_from_a_checkpoint_goes_on_like_the_others(
@@ -92,7 +92,7 @@ def test_a_state_from_a_checkpoint_goes_on_like_the_others(
     entries = [
         (1, first_ns, raise_feature_level(level)),
         (1, first_ns, write([START_NS - DAY_NS], [1.0])),
-        (2, first_ns, raise_feature_level(features.V0_4)),
+        (2, first_ns, raise_feature_level(features.OLDEST)),
         (2, first_ns, write([START_NS - HOUR_NS], [1.0])),
         (4, START_NS + DAY_NS, write([START_NS], [1.0])),
     ]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from appliance import features
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.retention.policies import Policy, RollUp, mark_roll_ups, set_policy
 from appliance.times.nanoseconds import TIME_MAX
@@ -31,11 +32,11 @@ def test_the_present_reading_stays_for_an_alarm_that_waits_rings_or_listens(rule
 
 
 @pytest.mark.parametrize(
-    ("level", "metric", "first", "due"),
-    [(14, "m", 2, 2), (14, "m@1m.max", 3, 3), (14, "m@1m.max", 0, 1), (13, "m@1m.max", 2, None)],
+    ("metric", "first", "due"),
+    [("m", 2, 2), ("m@1m.max", 3, 3), ("m@1m.max", 0, 1)],
 )
-def test_the_windows_of_a_deleted_span_are_due_again_and_a_round_under_way_is_void(level, metric, first, due):
-    node = Cluster(level=level)
+def test_the_windows_of_a_deleted_span_are_due_again_and_a_round_under_way_is_void(metric, first, due):
+    node = Cluster()
     node.commit(set_policy(Policy("s", "m", 0, (RollUp(MINUTE, 0),))))
     node.commit(write([minute * MINUTE for minute in range(1, 6)], [1.0] * 5))
     mark_index = node.commit(mark_roll_ups([("s", "m")])).index
@@ -44,14 +45,14 @@ def test_the_windows_of_a_deleted_span_are_due_again_and_a_round_under_way_is_vo
     node.checkpoint()
     node.commit(span_delete(node, ("s", metric), first * MINUTE, 3 * MINUTE))
     node.reopen()
-    assert node.state.retention.droppable_before(node.the_series()) == (due * MINUTE if due else TIME_MAX)
-    assert bool(node.result(round_of).error) == bool(due)
-    node.commit(mark_roll_ups([("s", "m")], [("s", "m")] if due else []))
-    assert node.state.retention.droppable_before(node.the_series()) == (MINUTE if due else TIME_MAX)
+    assert node.state.retention.droppable_before(node.the_series()) == due * MINUTE
+    assert node.result(round_of).error
+    node.commit(mark_roll_ups([("s", "m")], [("s", "m")]))
+    assert node.state.retention.droppable_before(node.the_series()) == MINUTE
 
 
 def test_no_window_waits_after_a_drop_to_the_end_of_time():
-    node = Cluster(level=13)
+    node = Cluster(level=features.FIRST)
     node.commit(set_policy(Policy("s", "m", 0, (RollUp(MINUTE, 0),))))
     node.commit(write([0, TIME_MAX], [1.0, 1.0]))
     node.the_series().dropped_before = TIME_MAX

@@ -273,11 +273,11 @@ def test_a_reading_is_not_dropped_before_its_window_is_rolled_up() -> None:
     assert min(node.readings("greenhouse", "t")) == 5 * MINUTE
 
 
-@pytest.mark.parametrize(("level", "minute"), [(13, 6), (features.LEVEL, 3)])
+@pytest.mark.parametrize(("level", "minute"), [(features.FIRST, 6), (features.LEVEL, 3)])
 def test_late_readings_make_a_dropped_window_due_only_if_the_leader_keeps_its_roll_up(
     level: int, minute: int
 ) -> None:
-    """From features.V0_4 on, the leader compares such a window with its stored roll-up."""
+    """After the first raise, the leader compares such a window with its stored roll-up."""
     node = Cluster(level=level)
     node.apply(set_policy(POLICY))
     node.apply(write([n * MINUTE for n in range(10)], [1.0] * 10, "greenhouse", "t"))
@@ -304,9 +304,8 @@ def test_a_restored_state_finds_its_policies() -> None:
     assert node.restored().retention.policies.find("greenhouse", "x") == POLICY
 
 
-@pytest.mark.parametrize("level", [13, features.LEVEL])
-def test_a_series_that_a_late_reading_brings_back_knows_up_to_when_it_was_dropped(level):
-    node = Cluster(level=level)
+def test_a_series_that_a_late_reading_brings_back_knows_up_to_when_it_was_dropped():
+    node = Cluster()
     node.commit(set_policy(Policy("s", "m", 400 * DAY, (RollUp(MINUTE, 0),))), write([1], [1.0]))
     rolled = {
         "width_nano": MINUTE,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.names.roll_ups import CalendarWidth
 from appliance.state.retention.policies import Policy, Retention, RollUp, set_policy
 from appliance.state.retention.policy_advice import policy_command, suggest_policy
@@ -25,7 +24,6 @@ def advice(
     megabytes: dict[str, float],
     policies: list[Policy],
     wanted_megabytes: float = 50,
-    level: int = features.LEVEL,
     days: dict[str, int] | None = None,
 ) -> str:
     """Return the advice for series that have grown to these sizes in so many `days`, or else in 100."""
@@ -38,7 +36,6 @@ def advice(
         ]
         submit(made, leader, *writes, *map(set_policy, policies))
         retention = leader.core.state.retention
-        retention.policies.feature_level = level
         usage = finish(survey_usage(retention, now_ns))
         usage.sizes_bytes[:] = [size * 1e6 for size in megabytes.values()]
         usage = replace(usage, bytes_per_ns=usage.sizes_bytes / list(ages_ns.values()))
@@ -164,21 +161,20 @@ def test_a_negligible_dense_series_does_not_hide_the_sparse_ones_that_fill_the_s
 
 
 @pytest.mark.parametrize(
-    ("series_left", "metric", "level", "options"),
+    ("series_left", "metric", "options"),
     [
-        (5, "v", features.V0_7, " --rollup 1h --stddev"),
-        (5, "v", features.V0_7 - 1, " --rollup 1h"),
-        (4, "v", features.V0_7, " --rollup 1h"),
-        (3, "v", features.V0_7, ""),
+        (5, "v", " --rollup 1h --stddev"),
+        (4, "v", " --rollup 1h"),
+        (3, "v", ""),
         # `@1h-Stddev.mean` adds 15 bytes to the 200 that a name may have, and `@1h.count` 9.
-        (5, "v" * 185, features.V0_7, " --rollup 1h --stddev"),
-        (5, "v" * 186, features.V0_7, " --rollup 1h"),
-        (5, "v" * 192, features.V0_7, ""),
+        (5, "v" * 185, " --rollup 1h --stddev"),
+        (5, "v" * 186, " --rollup 1h"),
+        (5, "v" * 192, ""),
     ],
 )
-def test_new_roll_ups_keep_the_rms_where_the_cluster_can(monkeypatch, series_left, metric, level, options):
+def test_new_roll_ups_keep_the_rms_where_the_cluster_can(monkeypatch, series_left, metric, options):
     monkeypatch.setattr(Retention, "roll_ups_left", series_left)
-    assert advice({f"pump {metric}": 100}, [], level=level) == f"pump/{metric} --keep 45d{options}"
+    assert advice({f"pump {metric}": 100}, []) == f"pump/{metric} --keep 45d{options}"
 
 
 def test_a_long_history_is_spared_even_if_it_is_the_largest_series() -> None:
@@ -189,14 +185,14 @@ def test_a_long_history_is_spared_even_if_it_is_the_largest_series() -> None:
 
 
 @pytest.mark.parametrize(
-    ("series_left", "level", "option"),
-    [(2, features.V0_7, " --stddev"), (1, features.V0_7, ""), (2, features.V0_7 - 1, "")],
+    ("series_left", "option"),
+    [(2, " --stddev"), (1, "")],
 )
-def test_the_first_limit_on_readings_adds_the_rms_to_their_roll_ups(monkeypatch, series_left, level, option):
+def test_the_first_limit_on_readings_adds_the_rms_to_their_roll_ups(monkeypatch, series_left, option):
     policies = [Policy("pump", "v", 0, (RollUp(HOUR_NS, YEAR_NS), RollUp(DAY_NS, 0)))]
     monkeypatch.setattr(Retention, "roll_ups_left", series_left)
     expected = f"pump/v --keep 45d --rollup 1h:1y --rollup 1d{option}"
-    assert advice({"pump v": 100}, policies, level=level) == expected
+    assert advice({"pump v": 100}, policies) == expected
 
 
 def test_texts_get_no_roll_ups() -> None:

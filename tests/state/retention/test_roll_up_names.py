@@ -11,14 +11,11 @@ from tests.state.fakes import Cluster, write
 MINUTE = 60 * 10**9
 
 
-@pytest.mark.parametrize(("level", "sources"), [(11, ["m", "m@1m-Weighted.mean"]), (13, ["m"])])
-def test_a_mean_by_time_is_a_roll_up_from_its_level_on(level, sources):
-    node, metrics = Cluster(level=level), ("m", "m@1m.mean", "m@1m-Weighted.mean")
+def test_a_mean_by_time_is_a_roll_up():
+    node, metrics = Cluster(), ("m", "m@1m.mean", "m@1m-Weighted.mean")
     node.commit(*(write([1], [1.0], "s", metric) for metric in metrics))
     retention = node.state.retention
-    assert [
-        metric for metric in metrics if retention.is_source(node.state.find_series("s", metric))
-    ] == sources
+    assert [metric for metric in metrics if retention.is_source(node.state.find_series("s", metric))] == ["m"]
     assert retention.policies.copy().rolled_from(metrics[2]) == retention.policies.rolled_from(metrics[2])
 
 

@@ -16,7 +16,7 @@ from appliance.state.operations import delete_series
 from appliance.state.retention.policies import drop_readings
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.compaction import backup_records, reclaim
+from appliance.tsdb.compaction import backup_records, flush, reclaim
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.summarize import check_summaries
 from appliance.tsdb.encoding.chunks import load_chunk
@@ -26,6 +26,7 @@ from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import check_row_group, decode_row_group
 from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.format.texts import decode_texts
+from appliance.tsdb.format.tombstones import Tombstone, implied_reason
 from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1 import backup_pb2, command_pb2
 from tests.state.fakes import Cluster, seeds, small_blocks, write
@@ -73,19 +74,16 @@ def drop(before: int, sensor: str = "s") -> command_pb2.Operation:
     return drop_readings([Drop(sensor, "m", before, is_text=True)])
 
 
-def with_guests(level: int = features.LEVEL) -> Cluster:
-    node = Cluster(small_blocks(2_048), level=level)
+def with_guests() -> Cluster:
+    node = Cluster(small_blocks(2_048))
     node.commit(write_texts(node, [(time, f"the guest {time}") for time in range(90)]))
     node.checkpoint()
     return node
 
 
-@pytest.mark.parametrize("level", [features.V0_6, features.V0_7])
 @pytest.mark.parametrize("is_delete_stored", [False, True])
-def test_a_drop_by_retention_over_a_deleted_span_does_not_save_its_texts(
-    level: int, is_delete_stored: bool
-) -> None:
-    node = with_guests(level)
+def test_a_drop_by_retention_over_a_deleted_span_does_not_save_its_texts(is_delete_stored: bool) -> None:
+    node = with_guests()
     node.commit(delete_span(node, TIME_MIN, 5))
     if is_delete_stored:
         node.checkpoint()
@@ -97,10 +95,14 @@ def test_a_drop_by_retention_over_a_deleted_span_does_not_save_its_texts(
 
 
 def test_texts_that_version_0_6_0_has_spared_leave_backup_and_store(monkeypatch: pytest.MonkeyPatch) -> None:
-    node = with_guests(features.V0_6)
+    node = with_guests()
     node.commit(delete_span(node, TIME_MIN, 5))
-    node.checkpoint()
     with monkeypatch.context() as patch:
+        # A record of format 1 has no reasons.
+        patch.setattr(
+            flush, "Tombstone", lambda *fields, reason: Tombstone(*fields, implied_reason(fields[1]))
+        )
+        node.checkpoint()
         patch.setattr(reclaim, "is_delete", lambda tombstone, _: tombstone.first != TIME_MIN)
         purge(node)
     assert "the guest 5" in stored_texts(node)
@@ -136,8 +138,7 @@ def test_a_backup_has_all_readings_and_no_deleted_text(seed: int, monkeypatch: p
         slice_bytes=random.choice([1, 2_000]),
         purged_blocks_max=random.choice([1, 50]),
     )
-    level = random.choice([features.V0_5, features.V0_6, features.V0_7, features.V0_7])
-    node = Cluster(StateOptions(page_bytes=160, segments=sizes), level=level)
+    node = Cluster(StateOptions(page_bytes=160, segments=sizes))
     deleted: set[int] = set()
     for step in range(70):
         sensor = random.choice("abc")

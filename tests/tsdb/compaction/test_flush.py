@@ -19,11 +19,11 @@ from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.table import ROWS_PACKED_MIN
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.state.fakes import RELEASED_LEVELS, Cluster, columns, seeds, write
+from tests.state.fakes import Cluster, columns, seeds, write
 from tests.state.random_operations import NAMES, OPTIONS, random_operation, span_delete
 from tests.state.releases.replay import answers
 
-OLD_LEVELS = (features.FIRST, *RELEASED_LEVELS)
+FIRST_LEVELS = (features.FIRST, features.OLDEST)
 
 
 @pytest.fixture(autouse=True)
@@ -66,12 +66,12 @@ def upkeep(rng: Random, node: Cluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(len(OLD_LEVELS), 120))
+@pytest.mark.parametrize("seed", seeds(8, 120))
 def test_any_operations_leave_the_content_of_a_state_without_a_checkpoint_also_through_an_upgrade(
     seed: int,
 ) -> None:
     rng = Random(seed)
-    node, twin = (Cluster(OPTIONS, level=OLD_LEVELS[seed % len(OLD_LEVELS)]) for _ in range(2))
+    node, twin = (Cluster(OPTIONS, level=FIRST_LEVELS[seed % len(FIRST_LEVELS)]) for _ in range(2))
     raised_at = rng.randrange(40)
 
     for turn in range(60):
@@ -89,14 +89,10 @@ def test_any_operations_leave_the_content_of_a_state_without_a_checkpoint_also_t
 @pytest.mark.parametrize("seed", seeds(4, 120))
 def test_writes_by_ref_have_the_effects_of_those_by_name(seed: int) -> None:
     rng = Random(seed)
-    by_ref, by_name = Cluster(OPTIONS, level=3), Cluster(OPTIONS, level=3)
-    raised_at = rng.randrange(20)
+    by_ref, by_name = Cluster(OPTIONS), Cluster(OPTIONS)
     expected_effects = {}
 
-    for turn in range(70):
-        if turn == raised_at:
-            for one in (by_ref, by_name):
-                one.raise_level(features.LEVEL if seed % 2 else 7)
+    for _ in range(70):
         operation = random_operation(rng, by_name)
         found, expected = by_ref.apply(operation), by_name.apply_unchanged(operation)
         assert (verdicts(found), found.reading_count) == (verdicts(expected), expected.reading_count)

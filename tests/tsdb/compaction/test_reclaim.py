@@ -45,12 +45,12 @@ class CountingStore(FakeStore):
         return sum(len(value) for (table, _), value in self.tables.items() if table in READINGS)
 
 
-def filled(*, in_blocks: bool, level: int = features.LEVEL) -> Cluster:
+def filled(*, in_blocks: bool) -> Cluster:
     """Return a cluster whose series have the times 0 to 1,999, from ten checkpoints."""
     sizes = SegmentSizes(
         own_tail_readings_min=1 if in_blocks else 10**6, slice_bytes=4_096, purged_blocks_max=16
     )
-    cluster = Cluster(StateOptions(page_bytes=2_048, segments=sizes), level=level, store=CountingStore())
+    cluster = Cluster(StateOptions(page_bytes=2_048, segments=sizes), store=CountingStore())
     random = np.random.default_rng(1)
     for begin in range(0, 2_000, 200):
         times = list(range(begin, begin + 200))
@@ -176,14 +176,6 @@ def test_a_deleted_series_takes_its_tombstone_along() -> None:
     assert cluster.store.count("tombstones") == 0
 
 
-def test_below_their_feature_level_a_checkpoint_writes_no_tombstones_and_purges_by_itself() -> None:
-    cluster = filled(in_blocks=True, level=features.V0_5)
-    cluster.commit(drop(*SENSORS, before=30))
-    cluster.checkpoint()
-    assert cluster.store.count("tombstones") == 0
-    assert min(cluster.readings("s7")) == 30
-
-
 @pytest.mark.parametrize("seed", seeds(6, 400))
 def test_dropped_readings_stay_away_and_those_written_into_their_span_later_stay(seed: int) -> None:
     random = Random(seed)
@@ -263,17 +255,13 @@ def test_tombstones_with_reasons_have_golden_bytes() -> None:
     assert decode_tombstones(bytes(8), record).by_ref() == {1: tombstones}
 
 
-@pytest.mark.parametrize(("level", "record_format"), [(features.V0_6, 1), (features.V0_7, 2)])
-def test_a_delete_of_the_oldest_is_purged_and_retention_is_spared_in_the_format_of_the_level(
-    level: int, record_format: int
-) -> None:
-    cluster = filled(in_blocks=True, level=level)
+def test_a_delete_of_the_oldest_is_purged_and_retention_is_spared() -> None:
+    cluster = filled(in_blocks=True)
     cluster.commit(drop("s0", before=30), span_delete(cluster, ("s1", "m"), TIME_MIN, 29), delete("s2", 5, 9))
     cluster.checkpoint()
-    assert cluster.store.tables["tombstones", bytes(8)][0] == record_format
+    assert cluster.store.tables["tombstones", bytes(8)][0] == 2
     settle(cluster)
     record = cluster.store.tables["tombstones", bytes(8)]
-    assert record[0] == record_format
     assert decode_tombstones(bytes(8), record).refs.tolist() == [
         cluster.state.find_series("s0", "m").series_ref
     ]

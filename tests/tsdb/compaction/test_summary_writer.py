@@ -11,7 +11,6 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.errors import CorruptData
 from appliance.state.operations import delete_series
 from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS, SECOND_NS, TIME_MAX, TIME_MIN
@@ -35,7 +34,14 @@ from appliance.tsdb.query.summaries import reading
 from appliance.tsdb.query.windows import WindowGrid
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import NOW, Cluster, write
-from tests.tsdb.query.summaries.stores import SMALL, are_summaries_right, summary_keys, without_summaries
+from tests.tsdb.query.summaries.stores import (
+    SMALL,
+    are_summaries_right,
+    lose_summaries,
+    summary_keys,
+    to_format_1,
+    without_summaries,
+)
 
 STEP_NS = 10 * MILLISECOND_NS
 BEGIN = NOW - 10 * HOUR_NS
@@ -53,8 +59,8 @@ def append(node: Cluster, first: int, count: int, step_ns: int = STEP_NS) -> Non
         node.apply(write(BEGIN + numbers * step_ns, random.integers(0, 50_000, len(numbers))))
 
 
-def an_hour(level: int = features.LEVEL) -> Cluster:
-    node = Cluster(level=level)
+def an_hour() -> Cluster:
+    node = Cluster()
     append(node, 0, HOUR_READINGS)
     node.checkpoint()
     return node
@@ -279,11 +285,9 @@ def test_a_short_series_has_no_summaries() -> None:
     assert (node.backfill(), summary_keys(node)) == (0, [])
 
 
-def test_summaries_begin_with_their_feature_level_and_change_no_hash() -> None:
-    node = an_hour(features.V0_5)
-    assert not summary_keys(node)
-    node.raise_level()
-    node.checkpoint()
+def test_missing_summaries_are_filled_in_and_change_no_hash() -> None:
+    node = an_hour()
+    lose_summaries(node)
     before = node.hash()
     assert (node.backfill(), node.backfill()) == (1, 0)
     assert decoded_for_means(node) <= FEW
@@ -291,9 +295,8 @@ def test_summaries_begin_with_their_feature_level_and_change_no_hash() -> None:
 
 
 def test_summaries_without_deviations_serve_until_the_backfill_has_replaced_them() -> None:
-    node = an_hour(features.V0_6)
-    assert node.backfill() == 0
-    node.raise_level()
+    node = an_hour()
+    to_format_1(node)
     append(node, HOUR_READINGS, HOUR_READINGS)
     drop_before(node, BEGIN + 100 * SECOND_NS)
     settle(node)
@@ -301,7 +304,7 @@ def test_summaries_without_deviations_serve_until_the_backfill_has_replaced_them
     sizes = replace(node.options.summaries, backfill_readings_max=100_000)
     position, decoded = BackfillPosition(), []
     while position is not None:
-        changes, position, _ = backfill_some(node.store.snapshot(), position, sizes, features.V0_7)
+        changes, position, _ = backfill_some(node.store.snapshot(), position, sizes)
         node.store.commit(changes)
         assert are_summaries_right(node)
         assert decoded_for_means(node) <= FEW
@@ -334,9 +337,11 @@ def test_deviations_at_a_large_offset_are_those_of_two_passes(noise: float) -> N
 
 
 @pytest.mark.parametrize("factor", [2.0, 0.001, -0.3])
-@pytest.mark.parametrize("level", [features.V0_6, features.LEVEL])
-def test_a_conversion_decodes_no_more(factor: float, level: int) -> None:
-    node = an_hour(level)
+@pytest.mark.parametrize("is_format_1", [True, False])
+def test_a_conversion_decodes_no_more(factor: float, is_format_1: bool) -> None:
+    node = an_hour()
+    if is_format_1:
+        to_format_1(node)
     converted = Corrections.of([Correction("s", "m", CorrectionKind.CONVERT, factor=factor, offset=-0.5)])
     for aggregation in (Aggregation.MEAN, Aggregation.MAX, Aggregation.TIME_MEAN):
         assert (

@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.model import MeterKind
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.compaction import late_blocks
@@ -254,11 +253,10 @@ def test_bursts_that_were_filed_as_late_get_summaries(monkeypatch: pytest.Monkey
     monkeypatch.setattr(BlockBuilder, "_shared_span_max", lambda *_: 0)
     monkeypatch.setattr(late_blocks, "EXAMINED_BLOCKS", 20)
     times = np.append(BEGIN - 365 * DAY_NS, bursts(300_000, 500))
-    node = fill(Cluster(level=features.V0_6), times, 500)
+    node = fill(Cluster(), times, 500)
     # Overwrites and a drop that is still pending must keep their effect.
     fill(node, times[100_000:140_000])
     drop_before(node, BEGIN + HOUR_NS)
-    node.raise_level()
     node.checkpoint()
     before = node.hash()
     assert node.store.count("late") > 2 * 20

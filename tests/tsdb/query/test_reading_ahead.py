@@ -8,7 +8,6 @@ from functools import cache
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import encode_columns
 from appliance.tsdb.query.iterator import AHEAD_READINGS_MIN
@@ -16,6 +15,7 @@ from appliance.tsdb.query.one_series import COARSE_STEP_NS_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster
+from tests.tsdb.query.summaries.stores import lose_summaries
 
 SECOND_NS = 10**9
 COUNTS = {"a": AHEAD_READINGS_MIN - 1, "b": AHEAD_READINGS_MIN, "c": 400_000, "d": 1, "e": 60_000}
@@ -23,13 +23,14 @@ COUNTS = {"a": AHEAD_READINGS_MIN - 1, "b": AHEAD_READINGS_MIN, "c": 400_000, "d
 
 @cache
 def filled() -> Cluster:
-    # Summaries would spare most of the decoding.
-    node = Cluster(level=features.V0_5)
+    node = Cluster()
     for sensor, count in COUNTS.items():
         for values in np.array_split(np.arange(count), count // 5_000 + 1):
             columns = encode_columns(sensor, "m", values * SECOND_NS, values, value_type=ValueType.INTEGER)
             node.apply(command_pb2.Operation(write=command_pb2.WriteReadings(columns=[columns])))
     node.checkpoint()
+    # Summaries would spare most of the decoding.
+    lose_summaries(node)
     return node
 
 

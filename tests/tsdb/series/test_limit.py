@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features, limits
+from appliance import limits
 from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, set_series, write_readings
@@ -18,8 +18,8 @@ from raftberry.internal.v1.settings_pb2 import ChangeSettings, SeparatedDatabase
 from tests.state.fakes import Cluster, columns
 
 
-def make_node(series_max: int, level: int = features.LEVEL) -> Cluster:
-    return Cluster(StateOptions(series_max=series_max), level=level)
+def make_node(series_max: int) -> Cluster:
+    return Cluster(StateOptions(series_max=series_max))
 
 
 def refusal(node: Cluster, *metrics: str) -> str:
@@ -55,15 +55,6 @@ def test_roll_ups_beyond_the_allowance_count_like_other_series() -> None:
     node.apply(delete_series("s", "a@1m.*"))
     assert not refusal(node, "b")
     assert refusal(node, "c")
-
-
-def test_roll_ups_count_towards_the_limit_until_all_members_are_upgraded() -> None:
-    node = make_node(5, features.V0_1_EARLY)
-    assert not refusal(node, "a", *figures("a@1m"))
-    assert "there are 5 series (limit 5) and" in refusal(node, "a@1h.min")
-    node.raise_level(features.V0_1)
-    assert not refusal(node, "b", "c", "d", "e", "a@1h.min")
-    assert refusal(node, "f")
 
 
 @pytest.mark.parametrize(("keep_ns", "more_ns", "losing_count"), [(10**12, 0, 0), (10**12, 1, 1)])
@@ -124,9 +115,8 @@ def separate(node: Cluster, prefix: str) -> None:
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("prefix", ["db:lab/", "site2_"])
-@pytest.mark.parametrize("level", [features.V0_5, features.V0_6])
-def test_a_prefix_does_not_make_one_family_of_all_hosts(level: int, prefix: str, is_restarted: bool) -> None:
-    node = make_node(100, level)
+def test_a_prefix_does_not_make_one_family_of_all_hosts(prefix: str, is_restarted: bool) -> None:
+    node = make_node(100)
     assert not node.result(
         write_readings([columns([1], [1.0], f"{prefix}shed", f"m{n}") for n in range(100)])
     ).error
@@ -134,36 +124,29 @@ def test_a_prefix_does_not_make_one_family_of_all_hosts(level: int, prefix: str,
     if is_restarted:
         node.reopen()
     assert create(node, f"{prefix}shed")
-    assert bool(create(node, f"{prefix}attic")) == (level < features.V0_6)
+    assert not create(node, f"{prefix}attic")
     separate(node, "")
     assert create(node, f"{prefix}hall")
 
 
 def test_the_search_for_a_repeated_request_changes_no_family() -> None:
-    node = make_node(100, features.V0_6)
+    node = make_node(100)
     node.result(write_readings([columns([1], [1.0], "db:lab/shed", f"m{n}") for n in range(100)]))
     change = ChangeSettings(set_database=SeparatedDatabase(name="lab", prefix="db:lab/"))
     assert not node.state.settings.has(change)
     assert create(node, "db:lab/attic"), "refused, as on the nodes that were not asked"
 
 
-def test_families_are_the_same_after_an_upgrade_as_after_a_start() -> None:
+def test_families_are_the_same_whether_the_prefix_or_the_series_came_first() -> None:
     keys = [key_of(f"db:lab/{host}", "load") for host in ("shed", "attic", "gone")]
-    upgraded, started = SeriesLimit(100), SeriesLimit(100)
-    started.set_feature_level(features.V0_6)
-    for limit in (upgraded, started):
-        limit.set_prefixes(["db:lab/"])
+    late, early = SeriesLimit(100), SeriesLimit(100)
+    early.set_prefixes(["db:lab/"])
+    for limit in (late, early):
         limit.add(keys)
         limit.remove(keys[2:])
-    assert upgraded.family_sizes != started.family_sizes
-    upgraded.set_feature_level(features.V0_6)
-    assert upgraded.family_sizes == started.family_sizes
-
-
-def test_an_earlier_feature_level_has_no_reserve() -> None:
-    node = make_node(100, features.V0_2)
-    assert not create(node, *(f"ble/{number}" for number in range(100)))
-    assert create(node, "cellar").endswith("this would add 1: nothing was written; delete series first")
+    assert late.family_sizes != early.family_sizes
+    late.set_prefixes(["db:lab/"])
+    assert late.family_sizes == early.family_sizes
 
 
 def test_the_size_of_a_family_is_estimated_closely_under_the_real_limit() -> None:

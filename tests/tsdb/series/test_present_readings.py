@@ -16,7 +16,6 @@ from appliance.state.alarms.operations import delete_alarm, set_alarm
 from appliance.state.alarms.records import decode_record, present_key
 from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series, write_readings
-from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS, Reading
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarms.home import FREEZER, MINUTE, SECOND, SILENT, YEAR_2036, Home
@@ -24,7 +23,6 @@ from tests.state.fakes import NOW, columns, write
 
 AT_ONCE = replace(FREEZER, for_ns=0)
 QUIET = replace(SILENT, sensor="freezer")
-EARLIER_LEVEL = features.V0_1
 DAY = 1_440 * MINUTE
 
 
@@ -51,14 +49,13 @@ def delete_span(home: Home, first: int, last: int, kept: tuple[int, int, int] | 
     home.commit(command_pb2.Operation(delete_readings=delete))
 
 
-@pytest.mark.parametrize(("level", "values"), [(features.LEVEL, [4.0]), (EARLIER_LEVEL, [])])
-def test_a_reading_of_2036_does_not_switch_off_an_alarm(level: int, values: list[float]) -> None:
-    home = Home(AT_ONCE, level=level)
+def test_a_reading_of_2036_does_not_switch_off_an_alarm() -> None:
+    home = Home(AT_ONCE)
     home.read_at(NOW - MINUTE, -19)
     home.read_at(YEAR_2036, -19)
     home.reopen()
     home.read_at(NOW, 4)
-    assert [event.value for event in events(home)] == values
+    assert [event.value for event in events(home)] == [4.0]
 
 
 @pytest.mark.parametrize(("ahead_ns", "count"), [(-1, 1), (0, 1), (1, 0)])
@@ -85,8 +82,8 @@ def test_an_alarm_that_is_set_later_judges_the_present_reading() -> None:
     assert [event.value for event in events(home)] == [4.0]
 
 
-def test_an_upgrade_frees_an_alarm_from_a_stored_reading_of_the_future() -> None:
-    home = Home(AT_ONCE, level=EARLIER_LEVEL)
+def test_the_first_raise_frees_an_alarm_from_a_stored_reading_of_the_future() -> None:
+    home = Home(AT_ONCE, level=features.FIRST)
     home.read_at(YEAR_2036, -19)
     home.raise_level()
     assert present(home) is None
@@ -135,15 +132,16 @@ def test_deleting_all_readings_of_a_series_ends_its_alarm() -> None:
         ([NOW + 1, NOW + 2], [1.0, math.nan], True),
     ],
 )
-@pytest.mark.parametrize("level", [features.LEVEL, EARLIER_LEVEL])
 def test_only_a_new_value_ends_a_silence(
-    times: list[int], values: list[float], is_alive: bool, level: int
+    times: list[int],
+    values: list[float],
+    is_alive: bool,
 ) -> None:
-    home = Home(QUIET, level=level)
+    home = Home(QUIET)
     home.read_at(NOW, 1)
     assert len(home.wait(QUIET.for_ns)) == 1
     home.apply(write(times, values, "freezer", "temperature"))
-    assert len(home.wait(0)) == (is_alive or level == EARLIER_LEVEL)
+    assert len(home.wait(0)) == is_alive
 
 
 def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> None:
@@ -180,29 +178,20 @@ def import_old(home: Home) -> None:
     home.commit(write([2], [5.0], "freezer", "temperature", producer_id=producer_id, sequence=1))
 
 
-@pytest.mark.parametrize(("level", "count"), [(features.V0_3, 1), (features.V0_4, 0)])
-def test_imported_history_begins_an_alarm_only_below_its_level(level: int, count: int) -> None:
-    home = Home(AT_ONCE, level=level)
+def test_imported_history_begins_no_alarm() -> None:
+    home = Home(AT_ONCE)
     import_old(home)
-    assert len(events(home)) == count
+    assert not events(home)
 
 
-@pytest.mark.parametrize(
-    ("level", "more", "end"),
-    [
-        (features.V0_4, "", 2 + 8 * DAY_NS),
-        (features.V0_5, "0000000000000001 06 0000000000000002 0000000000000000", 2),
-    ],
-)
-def test_the_end_of_an_import_keeps_its_bytes_and_goes_with_its_series(
-    level: int, more: str, end: int
-) -> None:
-    home = Home(level=level)
+def test_the_end_of_an_import_keeps_its_bytes_and_goes_with_its_series() -> None:
+    home = Home()
     import_old(home)
+    more = "0000000000000001 06 0000000000000002 0000000000000000"
     record = bytes.fromhex("01 0000000000000001 05 0000000000000002 0000000000000000" + more)
     series = home.state.find_series("freezer", "temperature")
     assert series
-    assert home.state.alarms.import_end(series) == end
+    assert home.state.alarms.import_end(series) == 2
     assert (present_key(0), record) in home.state.alarms.records()
     home.commit(delete_series("freezer", "temperature"))
     assert present_key(0) not in dict(home.state.alarms.records())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.state.layouts import DELETES_KEY
 from raftberry.internal.v1 import command_pb2
@@ -85,13 +84,10 @@ def test_a_delete_of_the_oldest_readings_keeps_all_that_was_written_after_its_sp
     assert (series.first_time, series.last_time, series.last_value) == (left[0], 50, 5.0)
 
 
-@pytest.mark.parametrize(("level", "last"), [(features.V0_6, 20), (features.V0_7, 30)])
-def test_a_write_refuses_a_delete_of_the_oldest_below_its_level_or_with_the_last_reading(
-    level: int, last: int
-) -> None:
-    node = Cluster(level=level)
+def test_a_write_refuses_a_delete_with_the_last_reading() -> None:
+    node = Cluster()
     node.commit(write([10, 20, 30], [1.0, 2.0, 3.0]))
-    assert "written to meanwhile" in str(node.refusal(delete(0, last, count=2)))
+    assert "written to meanwhile" in str(node.refusal(delete(0, 30, count=2)))
 
 
 @pytest.mark.parametrize("count", [3, 4], ids=["after a write", "without a write"])

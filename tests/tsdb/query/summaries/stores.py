@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from appliance.state import StateOptions
 from appliance.tsdb.compaction.summarize import check_summaries
+from appliance.tsdb.format.summaries import decode_summaries, decode_summary_key, encode_summaries
 from appliance.tsdb.options import SegmentSizes, SummarySizes
 from tests.state.fakes import Cluster
 
@@ -21,6 +22,19 @@ SMALL = StateOptions(
 
 def summary_keys(node: Cluster) -> list[tuple[str, bytes]]:
     return sorted(key for key in node.store.tables if key[0] == "summaries")
+
+
+def lose_summaries(node: Cluster) -> None:
+    for key in summary_keys(node):
+        del node.store.tables[key]
+
+
+def to_format_1(node: Cluster) -> None:
+    """Rewrite the stored summaries in the format without deviations."""
+    for table, key in summary_keys(node):
+        rows = decode_summaries(key, node.store.tables.pop((table, key)))
+        _, old_key, record = encode_summaries(*decode_summary_key(key), rows, has_deviations=False)
+        node.store.tables[table, old_key] = record
 
 
 @contextmanager

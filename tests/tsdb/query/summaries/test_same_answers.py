@@ -12,7 +12,6 @@ from typing import get_args
 import numpy as np
 import pytest
 
-from appliance import features
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.model import ValueType
 from appliance.state.operations import delete_series
@@ -34,7 +33,14 @@ from appliance.tsdb.query.windows import WindowGrid
 from appliance.tsdb.series.view import view_series
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import NOW, Cluster, FakeStore, seeds, write
-from tests.tsdb.query.summaries.stores import SMALL, are_summaries_right, summary_keys, without_summaries
+from tests.tsdb.query.summaries.stores import (
+    SMALL,
+    are_summaries_right,
+    lose_summaries,
+    summary_keys,
+    to_format_1,
+    without_summaries,
+)
 
 SENSORS = ("floats", "holes", "integers", "large", "state")
 INTEGER_SENSORS = ("integers", "large")
@@ -56,8 +62,8 @@ class Life:
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
-        # Some begin as a store of an earlier release, and are upgraded on the way.
-        self.node = Cluster(SMALL, level={1: features.V0_5, 2: features.V0_6}.get(seed % 4, features.LEVEL))
+        self.node = Cluster(SMALL)
+        self._age = {1: lose_summaries, 2: to_format_1}.get(seed % 4)
         self.step_ns = self.random.choice([SECOND_NS // 5, 4 * SECOND_NS, 4 * SECOND_NS, 100 * SECOND_NS])
         self.ends = dict.fromkeys(SENSORS, BEGIN)
         self.has_bursts = seed % 4 == 3
@@ -81,13 +87,11 @@ class Life:
         self.random.choices(list(weights), list(weights.values()))[0]()
 
     def upgrade(self) -> None:
-        if self.node.state.feature_level < features.LEVEL:
-            keys = [key for _, key in summary_keys(self.node)]
-            assert not any(map(holds_deviations, keys))
-            assert not keys or self.node.state.feature_level == features.V0_6
-            self.node.raise_level()
-            self.node.checkpoint()
-            if self.node.store.count("summaries"):
+        """Once, leave the store without summaries or with those of format 1. Otherwise fill them in."""
+        if self._age and summary_keys(self.node):
+            self._age(self.node)
+            self._age = None
+            if summary_keys(self.node):
                 # Records of both formats are to meet writes and queries.
                 return
         self.node.backfill()

@@ -1,0 +1,23 @@
+"""The files in tests/data/releases."""
+
+from __future__ import annotations
+
+import json
+import lzma
+from functools import cache
+from pathlib import Path
+
+FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
+
+OLDER_LEVELS = (3, 7, 11, 13, 14, 15, 16, 17)
+"""The levels of the releases whose stores still open, although their entries have other results today."""
+
+
+@cache
+def recorded(level: int, kind: str = "level"):
+    return json.loads(lzma.decompress((FOLDER / f"{kind}-{level}.json.xz").read_bytes()))
+
+
+def save(folder: Path | None, level: int, kind: str, content: object) -> None:
+    if folder:
+        (folder / f"{kind}-{level}.json.xz").write_bytes(lzma.compress(json.dumps(content).encode()))
