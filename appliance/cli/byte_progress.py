@@ -10,6 +10,7 @@ from itertools import count
 import click
 
 from appliance.limits import MIB
+from appliance.util.units import format_mib
 
 
 @contextmanager
@@ -23,7 +24,7 @@ def byte_progress(label: str, total_bytes: int | None) -> Iterator[Callable[[int
         label=label,
         # Without a total, the bar would stay empty to the end.
         bar_template="%(label)s  %(info)s" if total_bytes is None else "%(label)s  [%(bar)s]  %(info)s",
-        item_show_func=lambda _: f"{done_bytes // MIB:,} MiB",
+        item_show_func=lambda _: format_mib(done_bytes),
         file=sys.stderr,
         hidden=not sys.stderr.isatty(),
         update_min_steps=MIB,

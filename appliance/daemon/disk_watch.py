@@ -19,12 +19,12 @@ from appliance.host.kernel import counts_memory_of_services, memory_total_bytes
 from appliance.host.memory import give_back
 from appliance.host.memory_bound import MAX_PERCENT, MemoryBound
 from appliance.host.resources import card_life_used_percent, read_resources
-from appliance.limits import MIB
 from appliance.model import Resources
 from appliance.node.aligned_timers import aligned_delay_s
 from appliance.replication.core import NodeCore
 from appliance.replication.status import Problem
 from appliance.storage.wear import CHANGE_TIME_INTERVAL_S, WRITTEN
+from appliance.util.units import format_mib
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +70,9 @@ async def _watch(
         memory_bytes = await observe(core, data)
         if bound is not None and not bound.observe(memory_bytes):
             end(
-                Fatal(f"it uses {memory_bytes // MIB} MiB, more than {MAX_PERCENT}% of this machine's memory")
+                Fatal(
+                    f"it uses {format_mib(memory_bytes)}, more than {MAX_PERCENT}% of this machine's memory"
+                )
             )
         await asyncio.sleep(aligned_delay_s(EVERY_S))
 

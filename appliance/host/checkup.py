@@ -39,6 +39,7 @@ from appliance.storage.directory import page_sizes
 from appliance.times.nanoseconds import DAY_NS
 from appliance.util.memory_file import memory_file
 from appliance.util.shell import shell_command, shell_word
+from appliance.util.units import format_mib, format_size
 
 SYNCS: Final = 50
 """The syncs that are timed: enough for a steady median, and done within seconds on a slow SD card."""
@@ -162,7 +163,7 @@ def check_sync(directory: Path) -> Finding:
 
 def check_space(directory: Path) -> Finding:
     free = shutil.disk_usage(directory).free
-    found = f"{free / GIB:.1f} GiB free at {directory}"
+    found = f"{format_size(free)} free at {directory}"
     if free < LEAST_FREE_BYTES:
         return Finding(Harm.STOPS, "space", found, "writes are refused when it is full; free some space")
     return Finding(Harm.NONE, "space", found)
@@ -185,7 +186,7 @@ def check_owner(data: Path) -> Finding:
 
 def check_memory() -> Finding:
     available = psutil.virtual_memory().available
-    found = f"{available / MIB:.0f} MiB available"
+    found = f"{format_mib(available)} available"
     if available < LEAST_MEMORY_BYTES:
         return Finding(
             Harm.STOPS, "memory", found, "a node may be ended by the kernel; stop what else runs here"

@@ -17,8 +17,8 @@ from appliance.influxql.engine.points import WORK_BYTES, Points
 from appliance.influxql.evaluation import Workspace
 from appliance.influxql.functions import Aggregate, Transform
 from appliance.influxql.lexer import UnfitStatement
-from appliance.limits import MIB
 from appliance.node.budget import OverBudget
+from appliance.util.units import format_mib
 
 
 class PointBuffer:
@@ -74,7 +74,7 @@ def _advising_shorter_windows() -> Iterator[None]:
         yield
     except OverBudget:
         raise OverBudget(
-            f"the readings of one window need more than {costs.MEMORY_BYTES // MIB} MiB of memory, which holds "
+            f"the readings of one window need more than {format_mib(costs.MEMORY_BYTES)} of memory, which holds "
             "about 500000 in all groups; take shorter windows with GROUP BY time, or fewer series"
         ) from None
 

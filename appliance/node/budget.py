@@ -29,6 +29,7 @@ from appliance.errors import NotApplied, Overloaded
 from appliance.limits import KIB, MIB
 from appliance.node.yielding import wait_for_loop
 from appliance.times.time_slice import begin_slice
+from appliance.util.units import format_mib
 
 Result = TypeVar("Result")
 Item = TypeVar("Item")
@@ -82,12 +83,12 @@ class MemoryPool:
         """
         if wanted_bytes > self.size_bytes:
             raise OverBudget(
-                f"the request needs more than {self.size_bytes // MIB} MiB of memory; ask for less at once"
+                f"the request needs more than {format_mib(self.size_bytes)} of memory; ask for less at once"
             )
         with self._lock:
             if self.used_bytes - own_bytes + wanted_bytes > self.size_bytes:
                 raise Overloaded(
-                    f"other {self._users} on this node use the {self.size_bytes // MIB} MiB that they share; "
+                    f"other {self._users} on this node use the {format_mib(self.size_bytes)} that they share; "
                     "try again, or another node"
                 )
             self.used_bytes += wanted_bytes - own_bytes

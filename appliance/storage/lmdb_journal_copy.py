@@ -27,6 +27,7 @@ from appliance.storage.lmdb_environment import (
 )
 from appliance.storage.lmdb_files import DATA_FILE, FileCheck
 from appliance.storage.lmdb_maps import free_address_bytes
+from appliance.util.units import format_mib
 
 _COPY_DIRECTORY: Final = "renewed"
 _TRANSACTION_BYTES: Final = 4 * MIB
@@ -70,7 +71,7 @@ def require_room(directory: Path, size_bytes: int, *, map_bytes: int) -> None:
     with file_errors(f"measuring {directory}"):
         free_bytes = shutil.disk_usage(directory).free
     if free_bytes < size_bytes + FREE_BYTES_MIN:
-        raise StorageFailed(f"the disk has only {free_bytes // MIB} MiB free")
+        raise StorageFailed(f"the disk has only {format_mib(free_bytes)} free")
     # The journal would keep a smaller map until the next start, and the next long log would fill it.
     if free_address_bytes() < map_bytes:
         raise StorageFailed("the process has too few addresses to map a new one")

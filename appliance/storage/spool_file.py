@@ -17,6 +17,7 @@ from appliance.errors import StorageFailed
 from appliance.limits import KIB, MIB
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.wear import WRITTEN
+from appliance.util.units import format_mib
 
 SPOOL_FILE: Final = "spool"
 
@@ -61,7 +62,7 @@ class DiskSpoolFile:
         with file_errors(f"writing {self._path}"):
             free_bytes = shutil.disk_usage(self._path.parent).free
             if free_bytes - len(data) < DISK_FREE_BYTES_MIN:
-                raise StorageFailed(f"the disk has only {free_bytes // MIB} MiB free; remove other files")
+                raise StorageFailed(f"the disk has only {format_mib(free_bytes)} free; remove other files")
             with open(os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
                 file.truncate(offset)
                 file.seek(offset)

@@ -1,7 +1,6 @@
 """Sizes and durations as people write them: `64MiB`, `500ms`. Pure functions.
 
 Invariant: a Size is a whole number of bytes, a Duration a whole number of nanoseconds, neither negative.
-Used by the configuration and the command line.
 """
 
 from __future__ import annotations
@@ -82,6 +81,21 @@ def parse_keep(value: object) -> Duration:
     units = _DURATION_UNITS_WITH_WEEKS | {"mo": DURATION_UNITS["y"] // 12}
     keep_ns = _scaled(value, units, what="a duration", example="90d")
     return Duration(-(-keep_ns // day_ns) * day_ns if str(value).strip().endswith("mo") else keep_ns)
+
+
+def format_size(size_bytes: float) -> str:
+    """Format a size for a table, in the largest binary unit that fits, such as `8.0 MiB`."""
+    for unit in ("B", "KiB", "MiB", "GiB"):
+        if size_bytes < 1024:
+            return f"{size_bytes:.0f} {unit}" if unit == "B" else f"{size_bytes:.1f} {unit}"
+        size_bytes /= 1024
+    return f"{size_bytes:.1f} TiB"
+
+
+def format_mib(size_bytes: int, *, rounds_up: bool = False) -> str:
+    """Format a size for a message, such as `1,024 MiB`. One unit lets the reader compare a size with its limit."""
+    count, rest = divmod(size_bytes, SIZE_UNITS["MiB"])
+    return f"{count + 1 if rounds_up and rest else count:,} MiB"
 
 
 def spell_duration(duration_ns: int) -> str:

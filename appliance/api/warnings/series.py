@@ -17,6 +17,7 @@ from appliance.node.yielding import yielding
 from appliance.state.descriptions.layer import Kind
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names, names_of
+from appliance.util.plural import first_named
 from raftberry.v1.policy_pb2 import ChangeWarning, Policy
 
 NAMED_MAX: Final = 5
@@ -111,5 +112,4 @@ async def meter_warnings(node: AnyNode, wanted: Policy) -> AsyncIterator[ChangeW
 
 
 def some_names(names: Collection[str]) -> str:
-    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-    return ", ".join(nsmallest(NAMED_MAX, names)) + more
+    return first_named(nsmallest(NAMED_MAX, names), NAMED_MAX, count=len(names))

@@ -27,6 +27,7 @@ from appliance.state.membership import find_member
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.plural import first_named
 from appliance.util.shell import shell_command
 from raftberry.v1 import warning_pb2
 from raftberry.v1.mqtt_pb2 import RetainedSelection
@@ -117,9 +118,7 @@ class WarningService(Service):
             return [ChangeWarning(code="sensors_unknown", text=text)]
         if not usage.bound_sensor_count:
             return []
-        named = ", ".join(usage.bound_sensors)
-        if more := usage.bound_sensor_count - len(usage.bound_sensors):
-            named += f" and {more} more"
+        named = first_named(usage.bound_sensors, len(usage.bound_sensors), count=usage.bound_sensor_count)
         text = f"these sensors may know only {name}, and then need the address of another node: {named}"
         return [ChangeWarning(code="sensors_stranded", text=text)]
 

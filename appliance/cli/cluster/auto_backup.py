@@ -16,11 +16,10 @@ from appliance.cli.output import changed_field, emit_one
 from appliance.cli.resets import duration_option, warn_of_resets
 from appliance.errors import RaftberryError
 from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
-from appliance.limits import MIB
 from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
 from appliance.storage.files import make_directory
 from appliance.times.text import Instant
-from appliance.util.units import Duration, format_duration
+from appliance.util.units import Duration, format_duration, format_size
 from raftberry.v1 import backups_pb2
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import UNIX_PREFIX
@@ -50,7 +49,7 @@ def auto_backup(connection: Connection, output: str) -> None:
     emit_one(row, output)
     for other in state.others:
         note(
-            f"the folder also has {other.count} of cluster {other.cluster_id} ({other.size_bytes / MIB:,.1f} MiB), "
+            f"the folder also has {other.count} of cluster {other.cluster_id} ({format_size(other.size_bytes)}), "
             f"the newest is {other.newest_file}. Backups from before a restore or a recovery, or of another cluster, "
             "are kept until you delete them"
         )

@@ -14,7 +14,8 @@ from rich.text import Text
 from appliance.cli.cluster.live import VALUE_COLUMNS, View
 from appliance.cli.output import Row
 from appliance.cli.standard_streams import unescaped_output
-from appliance.cli.tables import human_size, readable
+from appliance.cli.tables import readable
+from appliance.util.units import format_size
 
 ROLE_STYLES: Final = {"leader": "bold green", "unreachable": "bold red", "quarantined": "bold red"}
 
@@ -60,7 +61,7 @@ def _node_table(nodes: Sequence[Row]) -> Table:
             role,
             *("-" if row[key] is None else f"{row[key]:,}" for key in ("term", "applied_index", "lag")),
             f"{rate:,.1f}" if isinstance(rate, float) else "-",
-            human_size(size) if isinstance(size, int) else "-",
+            format_size(size) if isinstance(size, int) else "-",
         ]
         table.add_row(*cells, style=ROLE_STYLES.get(role, ""))
     return table

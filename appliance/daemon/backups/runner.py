@@ -7,7 +7,6 @@ import errno
 import logging
 import math
 from contextlib import aclosing, suppress
-from pathlib import Path
 from typing import Final
 
 from appliance.daemon.backups.folder import STALL_S_MAX, BackupFolder
@@ -18,6 +17,7 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.node.recovery.last_backup import is_of_the_future, last_backup, record_backup
 from appliance.node.runtime import Node
 from appliance.state.settings.backups import BackupSchedule
+from appliance.util.plural import first_named
 from appliance.util.shell import shell_command
 from raftberry.v1 import reading_pb2
 
@@ -104,14 +104,15 @@ class Backups:
             return f"no fresh backup: {self._failure}"
         if ahead := self.folder.ahead():
             return (
-                f"a backup has writes that this cluster lacks, as after a start from an old image: {_listed(ahead)}; "
-                "`sudo raftberry import FILE` adds its readings, then delete it or move it away"
+                "a backup has writes that this cluster lacks, as after a start from an old image: "
+                f"{first_named(ahead, 1)}; `sudo raftberry import FILE` adds its readings, "
+                "then delete it or move it away"
             )
         if future := self.folder.future(self._clock.wall_ns()):
-            return f"a backup has a date of the future: {_listed(future)}; check the clock, or move it away"
+            return f"a backup has a date of the future: {first_named(future, 1)}; check the clock, or move it away"
         if damaged := self.folder.damaged():
             return (
-                f"a backup was found damaged: {_listed(damaged)}; its disk may be failing: check or replace it. "
+                f"a backup was found damaged: {first_named(damaged, 1)}; its disk may be failing: check or replace it. "
                 f"`{shell_command('sudo rm -f', damaged[0], self.folder.damage_marker)}` ends this warning"
             )
         if self._is_near_file_limit:
@@ -231,7 +232,3 @@ class Backups:
             count = sum(cluster.count for cluster in others)
             text += f". It also has {count} of other cluster ids, such as {others[0].newest_file}"
         return text
-
-
-def _listed(paths: list[Path]) -> str:
-    return f"{paths[0]} and {len(paths) - 1} more" if len(paths) > 1 else str(paths[0])

@@ -25,6 +25,7 @@ from appliance.replication.core import NodeCore
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import CheckDepth, FileCheck
 from appliance.storage.wear import WRITTEN
+from appliance.util.units import format_mib
 
 log = logging.getLogger(__name__)
 
@@ -135,5 +136,5 @@ def _progress_text(check: FileCheck) -> str:
     if not check.total_bytes:
         return "0% done"
     total_bytes = max(check.total_bytes, check.read_bytes)
-    amount = f"{check.read_bytes // MIB} of about {total_bytes // MIB} MiB to read"
+    amount = f"{check.read_bytes // MIB:,} of about {format_mib(total_bytes)} to read"
     return f"{check.file} is {check.percent}% done ({amount})"

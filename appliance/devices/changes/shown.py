@@ -22,6 +22,7 @@ from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import is_hint
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.plural import first_named
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
 
 LATE_NS: Final = 60 * SECOND_NS
@@ -100,8 +101,8 @@ def _new_unit(state: StateMachine, record: DeviceChangeRecord) -> ShownChange | 
     if not series:
         return None
     first = Descriptions(state).describe(*next(iter(series)))
-    others = f" and {len(series) - 1} more" * (len(series) > 1)
-    text = f"{first.title}{others} changed from {record.old_unit} to {record.new_unit}"
+    named = first_named([first.title], 1, count=len(series))
+    text = f"{named} changed from {record.old_unit} to {record.new_unit}"
     return ShownChange(record, first.device, text, series=series)
 
 

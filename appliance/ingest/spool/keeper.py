@@ -18,7 +18,7 @@ from appliance.errors import DataDirectoryRefused, StorageFailed, WrittenByNewer
 from appliance.ingest.left_out import MQTT, LeftOut, Losses
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.spool import Spool, scan
-from appliance.limits import MIB, SPOOL_BYTES_MAX
+from appliance.limits import SPOOL_BYTES_MAX
 from appliance.node.runtime import Node
 from appliance.node.waiting import wait_until
 from appliance.replication.core import NodeCore
@@ -28,6 +28,7 @@ from appliance.storage.spool_file import SPOOL_FILE, DiskSpoolFile
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.plural import counted
+from appliance.util.units import format_mib
 
 log = logging.getLogger(__name__)
 
@@ -132,7 +133,7 @@ class SpoolKeeper:
             text = (
                 f"spool: {counted(contents.reading_count, spec=',')} and {retained} are "
                 f"only on this node's disk, until a majority takes them; {100 * spool.size_bytes // SPOOL_BYTES_MAX}% "
-                f"of {SPOOL_BYTES_MAX // MIB} MiB are used"
+                f"of {format_mib(SPOOL_BYTES_MAX)} are used"
             )
             found.append(Problem("spool_waiting", text))
         if spool.failure:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from appliance.util.plural import first_named
 from raftberry.internal.v1.command_pb2 import CreateToken
 
 UNSYNCHRONIZED: Final = (
@@ -20,7 +21,7 @@ def expired_text(tokens: Iterable[CreateToken], now_ns: int) -> str:
         return ""
     which = f"the token {names[0]} has"
     if len(names) > 1:
-        which = f"{names[0]} and {len(names) - 1} more of `raftberry token list` have"
+        which = f"{first_named(names, 1)} of `raftberry token list` have"
     return (
         f"{which} expired. An expired token is refused: to renew it, repeat its `token create` with --from-file, and "
         "with another --expires or none. `sudo raftberry token revoke NAME` ends it for good"

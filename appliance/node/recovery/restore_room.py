@@ -20,6 +20,7 @@ from appliance.node.recovery.restoring import ROOM_REMEDY, restored_records
 from appliance.state.broker.bounds import WILL_BYTES_MAX
 from appliance.storage.replacement import BUILDING
 from appliance.storage.store import Record
+from appliance.util.units import format_mib
 
 UNCOMPRESSED_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "tmpfs"})
 """The file systems on which a file certainly takes its size, and whose free space is exact."""
@@ -53,7 +54,7 @@ def check_room(file: Path, data: Path) -> str:
     # The restore first deletes what an interrupted one has left.
     left_bytes = _allocated_bytes(data / BUILDING)
     free_bytes = disk.f_bavail * disk.f_frsize + left_bytes
-    has = f"the disk of {data} has {free_bytes // MIB:,} MiB free"
+    has = f"the disk of {data} has {format_mib(free_bytes)} free"
     if not file.is_file():
         return f"the size of a backup from a pipe is not known, so it may not fit: {has}"
     backup_bytes = file.stat().st_size
@@ -67,12 +68,13 @@ def check_room(file: Path, data: Path) -> str:
         left_out_bytes = _left_out_bytes(file) if backup_bytes <= SCANNED_BYTES_MAX else LEFT_OUT_BYTES_MAX
         if (least_bytes := backup_bytes - left_out_bytes) > usable_bytes:
             raise DiskFull(
-                f"the backup does not fit: {has}, so at least {_mib(least_bytes - free_bytes)} is missing, and up to "
-                f"{_mib(likely_bytes - free_bytes)}. Nothing was changed; {ROOM_REMEDY}"
+                f"the backup does not fit: {has}, so at least "
+                f"{format_mib(least_bytes - free_bytes, rounds_up=True)} is missing, and up to "
+                f"{format_mib(likely_bytes - free_bytes, rounds_up=True)}. Nothing was changed; {ROOM_REMEDY}"
             )
     return (
-        f"the backup may not fit: it needs up to {_mib(likely_bytes)}, and {has}. If the disk fills, the restore ends "
-        "and replaces nothing"
+        f"the backup may not fit: it needs up to {format_mib(likely_bytes, rounds_up=True)}, and {has}. "
+        "If the disk fills, the restore ends and replaces nothing"
     )
 
 
@@ -100,7 +102,3 @@ def _allocated_bytes(folder: Path) -> int:
     with suppress(OSError):
         return sum(512 * path.lstat().st_blocks for path in folder.rglob("*"))
     return 0
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{math.ceil(size_bytes / MIB):,} MiB"

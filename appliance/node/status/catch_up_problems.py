@@ -7,12 +7,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from appliance.limits import MIB
 from appliance.model import MemberId
 from appliance.replication.core import NodeCore
 from appliance.replication.status import CatchUpStatus, Obstacle, Problem
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import duration_text
+from appliance.util.units import format_mib
 
 _OBSTACLES: Final[Mapping[str, str]] = {
     Obstacle.RESTARTS: (
@@ -85,7 +85,7 @@ def progress_text(status: CatchUpStatus) -> str:
     if status.percent is None and status.snapshot_bytes is None:
         done = "it has a part of the log that it missed"
     elif status.percent is None:
-        done = f"it has {(status.snapshot_bytes or 0) // MIB} MiB of a snapshot"
+        done = f"it has {format_mib(status.snapshot_bytes or 0)} of a snapshot"
     elif status.snapshot_bytes is None:
         done = f"it has {status.percent}% of the log that it missed"
     else:

@@ -8,10 +8,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from appliance.limits import MIB
 from appliance.replication.space.state import SpaceState
 from appliance.storage.directory import QUARANTINE_FILE
 from appliance.util.shell import shell_command
+from appliance.util.units import format_mib
 
 GROWTH_PART: Final = 8
 """The warning begins when growth by this fraction of the store would leave no room: weeks before, at a steady rate."""
@@ -29,7 +29,7 @@ def snapshot_room_problem(space: SpaceState) -> str:
         return ""
     verdict = "no longer fits" if free_bytes < store_bytes else "will soon no longer fit"
     return (
-        f"a snapshot {verdict} on this disk: the store has {store_bytes // MIB} MiB, and {free_bytes // MIB} MiB "
+        f"a snapshot {verdict} on this disk: the store has {format_mib(store_bytes)}, and {format_mib(free_bytes)} "
         "are free. This node needs one after an absence that outlasts the log (journal.size_max); remove other files, "
         "shorten retention, or use a larger disk"
     )

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import math
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from appliance.limits import KIB, MIB
 from appliance.replication.parts import NodeParts
 from appliance.replication.space.share import store_bytes_max
 from appliance.replication.status import Problem
@@ -14,6 +12,7 @@ from appliance.replication.upkeep.housekeeping import Housekeeping
 from appliance.state.retention.policies import Policy
 from appliance.state.retention.policy_advice import policy_command
 from appliance.state.retention.usage import Usage
+from appliance.util.units import format_size
 
 NAMED_COUNT: Final = 3
 
@@ -102,7 +101,7 @@ def describe_space(limit: StoreLimit, store_bytes: int, day_bytes: int) -> str:
         outcome = f"writes to this node stop {when}"
     return (
         f"the store runs out of space: it takes {100 * store_bytes // limit.size_bytes}% of the "
-        f"{_size_text(limit.size_bytes)} that {_NAMES[limit.kind]} leaves it, and {outcome}"
+        f"{format_size(limit.size_bytes)} that {_NAMES[limit.kind]} leaves it, and {outcome}"
     )
 
 
@@ -113,13 +112,9 @@ def describe_remedy(node: NodeParts, limit: StoreLimit, usage: Usage, policy: Po
     sizes = [(series.size_bytes, f"{series.sensor}/{series.metric}") for series in usage.largest(NAMED_COUNT)]
     sizes.append((node.state.key_bytes, "the keys"))
     sizes.sort(key=lambda entry: -entry[0])
-    named = ", ".join(f"{name} ({_size_text(size)})" for size, name in sizes[:NAMED_COUNT] if size)
+    named = ", ".join(f"{name} ({format_size(size)})" for size, name in sizes[:NAMED_COUNT] if size)
     largest = f"Largest: {named}. " if named else ""
     if policy is None:
         return f"{largest}{enlarge}, or delete what you do not need"
     command = policy_command(node.options.own_command, policy)
     return f"{largest}{enlarge}, or delete old readings with a policy: `{command}`"
-
-
-def _size_text(size_bytes: int) -> str:
-    return f"{size_bytes // MIB:,} MiB" if size_bytes >= MIB else f"{math.ceil(size_bytes / KIB)} KiB"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import math
 from typing import Final
 
-from appliance.limits import MIB
 from appliance.replication.options import WRITE_LIMIT_PERCENT
 from appliance.replication.space.quota import DROP_AT_PERCENT
 from appliance.replication.space.state import SpaceState
+from appliance.util.units import format_mib
 
 POLICY_AT_WORK: Final = "a policy is at work, and frees the space of old readings step by step"
 
@@ -26,12 +25,12 @@ def refusal_text(space: SpaceState) -> str:
     if not disk.is_full:
         return ""
     free_bytes = disk.free_bytes or 0
-    limit = f"{measured.options.disk_free_bytes_min // MIB} MiB, storage.disk_free_min"
+    limit = f"{format_mib(measured.options.disk_free_bytes_min)}, storage.disk_free_min"
     if free_bytes + disk.missing_bytes == measured.floor_bytes:
-        limit = f"{measured.floor_bytes // MIB} MiB, a quarter of storage.disk_free_min"
+        limit = f"{format_mib(measured.floor_bytes)}, a quarter of storage.disk_free_min"
     return (
-        f"the disk has {free_bytes // MIB} MiB free (limit {limit}): refusing writes; "
-        f"Raftberry uses {measured.used_bytes // MIB} MiB of it, {_remedy_for_disk(space)}"
+        f"the disk has {format_mib(free_bytes)} free (limit {limit}): refusing writes; "
+        f"Raftberry uses {format_mib(measured.used_bytes)} of it, {_remedy_for_disk(space)}"
     )
 
 
@@ -50,7 +49,7 @@ def low_disk_problem(space: SpaceState) -> str:
     if not space.is_held_at_disk_limit or space.disk.is_full:
         return ""
     return (
-        f"readings and other files leave only {(space.disk.free_bytes or 0) // MIB} MiB of the disk free: "
+        f"readings and other files leave only {format_mib(space.disk.free_bytes or 0)} of the disk free: "
         "remove some; while a voter's disk is so full, new readings replace the oldest on all nodes"
     )
 
@@ -91,4 +90,4 @@ def _remedy_for_disk(space: SpaceState) -> str:
         if measured.is_policy_at_work:
             return f"and {POLICY_AT_WORK}, retry later"
         what += " or delete series"
-    return f"and {math.ceil(disk.missing_bytes / MIB)} MiB must be freed: {what}"
+    return f"and {format_mib(disk.missing_bytes, rounds_up=True)} must be freed: {what}"

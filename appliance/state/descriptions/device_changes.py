@@ -19,6 +19,7 @@ from appliance.state.descriptions.owner import OwnerLayer
 from appliance.state.descriptions.records import device_change_key
 from appliance.state.record_format import record_of
 from appliance.tsdb.encoding.series_keys import Names
+from appliance.util.units import format_mib
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord, LastDeviceChangeId, SetDeviceChange
 
@@ -114,7 +115,7 @@ class DeviceChangeTable:
         if len(others) >= limits.DEVICE_CHANGES_MAX or size_bytes > bytes_max:
             raise limit_reached(
                 f"the cluster keeps {limits.DEVICE_CHANGES_MAX} changes of devices, in "
-                f"{limits.DEVICE_CHANGES_BYTES_MAX // limits.MIB} MiB: nothing was changed; undo one, or delete a "
+                f"{format_mib(limits.DEVICE_CHANGES_BYTES_MAX)}: nothing was changed; undo one, or delete a "
                 "device that was replaced"
             )
 

@@ -32,6 +32,7 @@ from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.shared_bytes import Resize
 from appliance.tsdb.series.table import SeriesTable, check_attributes, labels_size
+from appliance.util.units import format_mib
 from raftberry.internal.v1.descriptions_pb2 import DescribedDevice, DescribedSeries, SetOwnerFields
 
 Key = TypeVar("Key", bound=Hashable)
@@ -77,7 +78,7 @@ class _Layers(Generic[Key]):
         if count > limits.OWNER_DESCRIPTIONS_MAX or size_bytes > limits.OWNER_DESCRIPTION_BYTES_MAX:
             raise limit_reached(
                 f"the owner can describe {limits.OWNER_DESCRIPTIONS_MAX} {what}, in "
-                f"{limits.OWNER_DESCRIPTION_BYTES_MAX // limits.MIB} MiB: nothing was changed; use --reset on some"
+                f"{format_mib(limits.OWNER_DESCRIPTION_BYTES_MAX)}: nothing was changed; use --reset on some"
             )
 
     def store(self, changes: list[_Change[Key]]) -> None:

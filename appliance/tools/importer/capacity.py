@@ -13,12 +13,13 @@ from typing import Final
 import numpy as np
 
 from appliance.errors import PermissionDenied
-from appliance.limits import MIB, SERIES_MAX
+from appliance.limits import SERIES_MAX
 from appliance.rpc.methods import GET_STATUS
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tsdb.encoding.chunks import pack_chunk
 from appliance.tsdb.encoding.columns import Columns
+from appliance.util.units import format_mib
 from raftberry.v1 import cluster_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
 
@@ -56,8 +57,8 @@ def check_capacity(
     needed_bytes = _packed_bytes(collected, known, capacity_bytes)
     if needed_bytes > capacity_bytes:
         raise FileRefused(
-            f"it needs {needed_bytes // MIB} MiB, and {status.name} has room for {max(0, capacity_bytes) // MIB} MiB: "
-            "raise storage.size_max, or leave out old readings with --start"
+            f"it needs {format_mib(needed_bytes)}, and {status.name} has room for "
+            f"{format_mib(max(0, capacity_bytes))}: raise storage.size_max, or leave out old readings with --start"
         )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from appliance.errors import RaftberryError
+from appliance.util.plural import first_named
 
 LISTED_NAMES_MAX: Final = 30
 """The most names in one message. A table may have thousands of columns."""
@@ -69,9 +70,7 @@ def option_name(names: Sequence[str], index: int) -> str:
 
 def listed(names: Iterable[str]) -> str:
     """Return names for use in a message, joined by commas. A long list is shortened."""
-    every = list(names)
-    more = len(every) - LISTED_NAMES_MAX
-    return ", ".join(every[:LISTED_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+    return first_named(list(names), LISTED_NAMES_MAX)
 
 
 def quoted(cell: str) -> str:

@@ -20,6 +20,7 @@ from typing import IO, Any, Final, Literal
 from openpyxl.reader.excel import ExcelReader
 
 from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.util.units import format_mib
 
 MIB: Final = 1 << 20
 SHEETS_BYTES_MAX: Final = 512 * MIB
@@ -169,7 +170,7 @@ def _check_sizes(parts: set[zipfile.ZipInfo], packed_bytes: int) -> None:
     sheets = sum(part.file_size for part in parts if part.filename.startswith("xl/worksheets/"))
     is_dense = total > RATIO_EXEMPT_BYTES + COMPRESSION_RATIO_MAX * packed_bytes
     if sheets > SHEETS_BYTES_MAX or total - sheets > OTHER_BYTES_MAX or is_dense:
-        raise FileRefused(f"the workbook unpacks to {total // MIB} MiB, which is too much: save it as CSV")
+        raise FileRefused(f"the workbook unpacks to {format_mib(total)}, which is too much: save it as CSV")
 
 
 def _lacks_results(archive: zipfile.ZipFile) -> bool:

@@ -12,6 +12,7 @@ from appliance import limits
 from appliance.mqtt.broker.sessions.rights import is_reserved
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, without_tokens
 from appliance.util.shell import shell_command
+from appliance.util.units import format_mib
 
 EXAMPLE_CHARACTERS_MAX: Final = 100
 """The length to which a client id or topic is cut for the log and the status. Clients may send 64 KiB."""
@@ -56,7 +57,7 @@ class Refusal(StrEnum):
 
 _TEXTS: Final = {
     Refusal.PROTOCOL: "a client broke the protocol",
-    Refusal.PACKET_SIZE: f"a packet is larger than {limits.BROKER_PACKET_BYTES_MAX // limits.MIB} MiB",
+    Refusal.PACKET_SIZE: f"a packet is larger than {format_mib(limits.BROKER_PACKET_BYTES_MAX)}",
     Refusal.PACKET_ITEMS: (
         f"a packet has more than {limits.BROKER_FILTERS_PER_PACKET_MAX:,} topic filters "
         f"or {limits.BROKER_PROPERTIES_MAX:,} properties"
@@ -73,12 +74,12 @@ _TEXTS: Final = {
     Refusal.WILLS: "the broker has its limit of wills",
     Refusal.RETAINED: (
         f"the broker has its limit of {limits.RETAINED_MESSAGES_MAX:,} retained messages, "
-        f"or {limits.RETAINED_BYTES_MAX // limits.MIB} MiB"
+        f"or {format_mib(limits.RETAINED_BYTES_MAX)}"
     ),
     Refusal.PACKET_IDS: "too many messages with QoS 2 wait for their PUBREL",
     Refusal.QUEUE: f"{limits.QUEUED_MESSAGES_MAX:,} messages wait for one subscriber, which misses the next",
     Refusal.QUEUE_MEMORY: (
-        f"{limits.QUEUED_BYTES_MAX // limits.MIB} MiB of messages wait in persistent sessions, so no more are kept"
+        f"{format_mib(limits.QUEUED_BYTES_MAX)} of messages wait in persistent sessions, so no more are kept"
     ),
     Refusal.QUEUE_ALONE: "without a majority, no more messages are kept for absent clients",
     Refusal.SLOW_SUBSCRIBER: "the messages for a slow subscriber filled the broker's memory",
