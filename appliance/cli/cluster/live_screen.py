@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from appliance.cli.cluster.live import VALUE_COLUMNS, View
+from appliance.cli.cluster.live_view import VALUE_COLUMNS, View
 from appliance.cli.output import Row
 from appliance.cli.standard_streams import unescaped_output
 from appliance.cli.tables import readable
