@@ -19,7 +19,7 @@ from typing import IO, Any, Final
 
 from appliance.errors import RaftberryError
 from appliance.host.filesystem import FAT_ADVICE
-from appliance.storage.files import sync_directory
+from appliance.storage.files import replace_with
 
 _PARTIAL: Final = re.compile(r"\.(.+)\.[0-9a-f]{8}\.partial", re.DOTALL)
 
@@ -53,12 +53,10 @@ def whole_file(file: Path, *, encoding: str | None = None, is_secret: bool = Fal
             with suppress(OSError):
                 fcntl.flock(out.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield out
-            sync_file(out)
-            partial.replace(target)
+            replace_with(target, out)
         except BaseException:
             partial.unlink(missing_ok=True)
             raise
-    sync_directory(target.parent)
 
 
 def sync_file(out: IO[Any]) -> None:

@@ -13,8 +13,9 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import IO, Any, Final
 
 from appliance.errors import DiskFull, StorageFailed
 from appliance.limits import MIB
@@ -63,16 +64,19 @@ def temporary_of(path: Path) -> Path:
 
 
 def write_file(path: Path, content: bytes) -> None:
-    """Replace a file atomically and durably: write a temporary file, fsync it, rename it, and fsync the directory."""
-    with file_errors(f"writing {path}"):
-        temporary = temporary_of(path)
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with open(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(temporary, path)
+    """Replace a file atomically and durably by one that only its owner may read."""
+    open_private = partial(os.open, mode=0o600)
+    with file_errors(f"writing {path}"), open(temporary_of(path), "wb", opener=open_private) as file:
+        file.write(content)
+        replace_with(path, file)
     WRITTEN.add_flush(len(content), has_grown=True)
+
+
+def replace_with(path: Path, written: IO[Any]) -> None:
+    """Put an open file in the place of `path`, atomically and durably. Raises OSError, StorageFailed."""
+    written.flush()
+    os.fsync(written.fileno())
+    os.replace(written.name, path)
     sync_directory(path.parent)
 
 

@@ -9,7 +9,6 @@ except for `holds_only_wired`.
 from __future__ import annotations
 
 import logging
-import os
 import struct
 import zlib
 from collections.abc import Iterator
@@ -24,7 +23,7 @@ from appliance.limits import MIB
 from appliance.model import hex_id
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory
-from appliance.storage.files import file_errors, sync_directory
+from appliance.storage.files import file_errors, replace_with, temporary_of
 from appliance.storage.recovery import recover
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.v1 import reading_pb2
@@ -66,21 +65,16 @@ def save(directory: DataDirectory, file: Path) -> None:
 
     If the data is damaged, the file gets the readings before the damage.
     """
-    temporary = file.with_name(f"{file.name}.tmp")
     count = 0
-    with file_errors(f"writing {file}"):
-        with temporary.open("wb") as out:
-            out.write(MAGIC)
-            try:
-                for readings in _stored(directory):
-                    out.write(encode(readings))
-                    count += len(readings.value)
-            except CorruptData as error:
-                log.error("only %d wired readings are carried over, the rest is damaged: %s", count, error)
-            out.flush()
-            os.fsync(out.fileno())
-        temporary.replace(file)
-    sync_directory(file.parent)
+    with file_errors(f"writing {file}"), temporary_of(file).open("wb") as out:
+        out.write(MAGIC)
+        try:
+            for readings in _stored(directory):
+                out.write(encode(readings))
+                count += len(readings.value)
+        except CorruptData as error:
+            log.error("only %d wired readings are carried over, the rest is damaged: %s", count, error)
+        replace_with(file, out)
     log.info("saved wired readings for the new cluster count=%d", count)
 
 
