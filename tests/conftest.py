@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import os
 import signal
 import tempfile
@@ -19,6 +20,8 @@ SLOW_FOLDERS = ("tests/simulation/", "tests/fuzz/")
 
 GC_THRESHOLDS = (100_000, 20, 1_000)
 """Most tests end before the collector's first pass. With Python's own, it walks through each node several times."""
+
+_TEST_NUMBERS = itertools.count()
 
 # Debian 13 keeps /tmp in memory. Every node of the tests would report that, also to its alarm targets.
 if memory_below(Path(tempfile.gettempdir())):
@@ -72,3 +75,11 @@ def pytest_runtest_protocol() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.collect(1)
+
+
+@pytest.fixture(autouse=True)
+def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Give each test, and the programs that it starts, a place of its own for the SDK's default spools."""
+    path = tmp_path_factory.getbasetemp() / f"state-{next(_TEST_NUMBERS)}"
+    os.environ["STATE_DIRECTORY"] = str(path)
+    return path

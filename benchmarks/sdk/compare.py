@@ -35,7 +35,7 @@ def stored_count(load: str, sensor: str, cluster: Cluster, influxdb: Influxdb) -
         url = f"http://{influxdb.endpoints[0]}/query?db=bench&q=SELECT+count(bar)+FROM+{sensor}"
         with urllib.request.urlopen(url) as response:
             return int(json.load(response)["results"][0]["series"][0]["values"][0][1])
-    with Client(cluster.endpoints, token="") as client:
+    with Client(cluster.endpoints, token="", spool=None) as client:
         return sum(int(one.value) for one in client.query(sensor, aggregate="count"))
 
 

@@ -305,7 +305,6 @@ def test_the_example_runs_as_printed_in_an_empty_home(tmp_path, monkeypatch, pag
         example = re.sub(r'\[.*\], token=".*?"', repr(node.address), example)
         exec(example, {"Writer": Writer})
         assert len(node.lines) == 2
-    assert list(tmp_path.rglob("spool.db"))
 
 
 @pytest.mark.parametrize("name", ["file/spool.db", "folder"])
@@ -342,7 +341,7 @@ def test_readings_taken_before_the_clock_was_set_get_their_time_afterwards(monke
 
 
 def test_readings_lost_without_a_spool_are_logged(caplog):
-    writer = Writer(f"http://127.0.0.1:{free_port()}")
+    writer = Writer(f"http://127.0.0.1:{free_port()}", spool=None)
     writer.write("kitchen", temperature=1.0)
     writer.close(timeout_s=0)
     assert "1 reading is lost" in caplog.text

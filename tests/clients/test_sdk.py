@@ -474,7 +474,7 @@ def test_a_series_that_is_refused_again_and_again_gets_two_lines_in_the_log(node
 
 
 def test_errors_survive_pickling(reported):
-    with Client(NOWHERE, on_error=reported.append) as client:
+    with Client(NOWHERE, spool=None, on_error=reported.append) as client:
         client.write("pump", {"bar": 1}, T)
         client.close(0)
     for error in (
@@ -507,7 +507,7 @@ def test_a_forgotten_client_sends_what_waits_and_then_frees_its_threads_and_its_
 def test_sigterm_sends_the_last_readings_without_an_interval_or_a_spool(node):
     program = f"""if True:
         import signal, raftberry_grpc
-        client = raftberry_grpc.Client({node.address!r}, flush_interval_s=0)
+        client = raftberry_grpc.Client({node.address!r}, spool=None, flush_interval_s=0)
         client.write("pump", dict(bar=1))
         signal.raise_signal(signal.SIGTERM)
     """
@@ -589,7 +589,7 @@ def test_the_oldest_readings_give_way_and_each_is_reported(node, tmp_path, monke
 
 
 def test_a_closed_client_reports_what_it_drops_and_takes_no_more(reported):
-    client = Client(NOWHERE, on_error=reported.append)
+    client = Client(NOWHERE, spool=None, on_error=reported.append)
     client.write("pump", {"bar": 1}, T)
     with pytest.raises(errors.NoLeader, match="no node answers") as failure:
         client.latest()

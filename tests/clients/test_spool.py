@@ -11,8 +11,7 @@ from contextlib import closing
 import pytest
 
 import raftberry_client as base
-from raftberry_client import FLOAT, INTEGER, TEXT, Column, Spool
-from raftberry_grpc.exclusive_spool import ExclusiveSpool
+from raftberry_client import FLOAT, INTEGER, TEXT, Column, ExclusiveSpool, Spool
 
 T = 1_800_000_000 * 10**9
 BAR = base.series_of("pump", "bar")

@@ -11,7 +11,7 @@ import pytest
 
 import raftberry_client as base
 from appliance import errors
-from raftberry_grpc import Client, spool_directory
+from raftberry_grpc import Client
 from tests.process.support.nodes import ROOT, wait_for
 
 T = 1_700_000_040 * 10**9
@@ -53,7 +53,7 @@ def test_restarts_in_an_outage_leave_at_most_two_files_for_each_client(node, tmp
 
 @pytest.mark.slow
 def test_a_running_client_sends_the_file_of_a_killed_process(node, tmp_path, monkeypatch):
-    monkeypatch.setattr(spool_directory, "SCAN_EVERY_S", 0)
+    monkeypatch.setattr(base, "SCAN_EVERY_S", 0)
     program = f"""if True:
         import os, raftberry_grpc
         client = raftberry_grpc.Client({NOWHERE!r}, spool={str(tmp_path)!r})
@@ -68,7 +68,7 @@ def test_a_running_client_sends_the_file_of_a_killed_process(node, tmp_path, mon
 
 def test_refused_readings_of_each_file_wait_for_a_start_with_the_right(node, tmp_path, monkeypatch):
     abandon(tmp_path, 3)
-    monkeypatch.setattr(spool_directory, "SCAN_EVERY_S", 0)
+    monkeypatch.setattr(base, "SCAN_EVERY_S", 0)
     node.answers["Write"] = errors.PermissionDenied("no right")
     with Client(node.address, spool=tmp_path) as client:
         for _ in range(2):
@@ -82,7 +82,7 @@ def test_refused_readings_of_each_file_wait_for_a_start_with_the_right(node, tmp
 
 
 def test_a_start_with_the_right_may_overlap_the_refused_program(node, tmp_path, monkeypatch):
-    monkeypatch.setattr(spool_directory, "SCAN_EVERY_S", 0)
+    monkeypatch.setattr(base, "SCAN_EVERY_S", 0)
     node.answers["Write"] = errors.PermissionDenied("no right")
     with Client(node.address, spool=tmp_path) as old:
         old.write("pump", {"bar": 1})
@@ -119,9 +119,9 @@ def test_files_that_cannot_be_written_are_sent_once(node, tmp_path, monkeypatch)
         raise sqlite3.OperationalError("database or disk is full")
 
     abandon(tmp_path, 3)
-    monkeypatch.setattr(spool_directory, "SCAN_EVERY_S", 0)
+    monkeypatch.setattr(base, "SCAN_EVERY_S", 0)
     monkeypatch.setattr(base.SpoolFile, "prepare", prepare)
-    monkeypatch.setattr("raftberry_grpc.exclusive_spool._ExclusiveFile.clear", prepare)
+    monkeypatch.setattr("raftberry_client._ExclusiveFile.clear", prepare)
     with Client(node.address, spool=tmp_path) as client:
         for _ in range(2):
             assert client.flush(LONG_S)

@@ -10,8 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import raftberry_client as base
-from raftberry_client import FLOAT, Column, Spool
-from raftberry_grpc.exclusive_spool import ExclusiveSpool
+from raftberry_client import FLOAT, Column, ExclusiveSpool, Spool
 
 BAR = base.series_of("pump", "bar")
 

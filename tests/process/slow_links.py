@@ -117,7 +117,7 @@ def beside_a_sensor(name: str, leader: Node, node: Node) -> Iterator[list[float]
 
 def write_backlog(node: Node, token: str, metric: str) -> None:
     times, values = noisy_readings(BACKLOG_COUNT)
-    with Client(host_of(node), token) as client:
+    with Client(host_of(node), token, spool=None) as client:
         client.write_many("pump", metric, times, values)
         assert client.flush(timeout_s=3 * READY_TIMEOUT_S), client.last_error
 

@@ -51,6 +51,7 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
     client = Client(
         connection.endpoints,
         connection.credentials.token,
+        spool=None,
         ca=connection.credentials.authority_pem,
         flush_interval_s=0,
         on_error=undelivered.append,

@@ -2,7 +2,7 @@
 
     from raftberry_grpc import Client
 
-    with Client(["pi-1.local", "pi-2.local"], token="rbt1_...", spool="pump-spool/") as client:
+    with Client(["pi-1.local", "pi-2.local"], token="rbt1_...") as client:
         client.write("pump", {"bar": 3.1, "starts": 7})
 
 The names in `__all__` are the API. The modules are shared with Raftberry's commands, and may change.

@@ -49,7 +49,7 @@ def default_endpoint() -> str:
     """Return the local service's socket if this user may use it, else that of `raftberry dev`, else loopback."""
     if os.access(LOCAL_SOCKET, os.W_OK):
         return DefaultEndpoint(f"{UNIX_PREFIX}{LOCAL_SOCKET}")
-    return DefaultEndpoint(_dev_endpoint() if _dev_nodes() else DEFAULT_ENDPOINT)
+    return DefaultEndpoint(dev_endpoint() if _dev_nodes() else DEFAULT_ENDPOINT)
 
 
 def chosen_now(endpoint: str) -> str:
@@ -83,7 +83,7 @@ def addresses_of(endpoint: str) -> list[str]:
     """Return the endpoints without a name for which this one stands now. May block, and raise NodeAbsent."""
     if isinstance(endpoint, DefaultEndpoint):
         chosen = chosen_now(endpoint)
-        dev_nodes = _dev_nodes() if chosen == _dev_endpoint() else []
+        dev_nodes = _dev_nodes() if chosen == dev_endpoint() else []
         return dev_nodes or [chosen]
     if not needs_lookup(endpoint):
         return [endpoint]
@@ -130,7 +130,7 @@ def dev_socket_linked(target: Path) -> Iterator[None]:
             link.unlink()
 
 
-def _dev_endpoint() -> str:
+def dev_endpoint() -> str:
     return f"{UNIX_PREFIX}{os.path.expanduser(DEV_LINK)}"
 
 

@@ -19,7 +19,7 @@ import sys
 from raftberry_grpc import Client
 
 refused = []
-with Client(sys.argv[1:], on_error=refused.append, flush_interval_s=3600) as client:
+with Client(sys.argv[1:], spool=None, on_error=refused.append, flush_interval_s=3600) as client:
     client.write("released", {"count": 2**60})
     assert client.flush(120)
     client.write("released", {"count": 3})

@@ -6,7 +6,7 @@ from raftberry_grpc import Client, ConditionFailed, PermissionDenied
 
 name, *nodes = sys.argv[1:]
 refused = []
-with Client(nodes, on_error=refused.append, timeout_s=120) as client:
+with Client(nodes, spool=None, on_error=refused.append, timeout_s=120) as client:
     readings, changes = client.watch(name, "bar"), client.watch_keys(f"{name}/limit")
     client.write(name, {"bar": 3.1, "state": "on"})
     client.write_many(name, "starts", [10**18, 10**18 + 1], [2**60, 2**60 + 1])

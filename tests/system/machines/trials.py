@@ -190,14 +190,14 @@ def test_pi3_runs_a_node(tmp_path):
 SENSOR = """
 import sys
 from raftberry_grpc import Client
-with Client(sys.argv[1]) as client:
+with Client(sys.argv[1], spool=None) as client:
     client.write("pump", {"bar": 3.1})
     assert client.flush(timeout_s=120)
 """
 WRITER = """
 import sys
 from raftberry_client import Writer
-with Writer([sys.argv[1]]) as writer:
+with Writer([sys.argv[1]], spool=None) as writer:
     writer.write("pump", {"bar": 3.1})
     assert writer.flush(timeout_s=120)
 """

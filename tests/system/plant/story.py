@@ -229,7 +229,7 @@ class Plant:
 
     def _wait_for_retention(self, leader: Node) -> None:
         dropped_ns = self._start_ns + (self._end_ns - self._keep_ns - self._start_ns) // 2
-        with Client(leader.socket) as client:
+        with Client(leader.socket, spool=None) as client:
 
             def is_dropped(signal: Signal) -> bool:
                 time.sleep(1)

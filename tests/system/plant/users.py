@@ -62,7 +62,7 @@ class Sensor:
         self.until_ns = until_ns
         """All readings before this time are written."""
 
-        self._client = Client(hosts, token)
+        self._client = Client(hosts, token, spool=None)
 
     def write_due(self) -> None:
         now_ns = time.time_ns() - MILLISECOND_NS
@@ -94,7 +94,7 @@ class Readers:
         self._fast = fast
         self._next_fast = cycle(fast)
         self._start_ns = start_ns
-        self._client = Client(host, token)
+        self._client = Client(host, token, spool=None)
         self._web = httpx.Client(
             base_url=f"https://{host}:7442",
             headers={"Authorization": f"Bearer {token}"},
