@@ -6,6 +6,7 @@ this leader received it before. Values whose own times do not go back keep their
 
 from __future__ import annotations
 
+import math
 import time
 from collections import OrderedDict
 from collections.abc import Callable
@@ -32,7 +33,7 @@ LEAD_NS_MAX: Final = 1_000_000_000
 """The usual difference of two clocks. A reading that is further ahead does not raise the time of the next value."""
 
 REMEMBERED_MAX: Final = 10_000
-"""The most arrival times that are kept, and the most raised times. A broker uses a message id again after 65,535."""
+"""The most arrival, raised and moved times that are kept, each. A broker uses a message id again after 65,535."""
 
 SERIES_REMEMBERED_MAX: Final = 10_000
 """The most series whose history is kept, which bounds the memory. A forgotten one is treated as after a failover."""
@@ -97,14 +98,19 @@ class TimedNumber(NamedTuple):
     number: float
 
 
+def comparable(number: float) -> float:
+    """Return infinity for NaN, which equals nothing. No message gives infinity itself."""
+    return math.inf if math.isnan(number) else number
+
+
 class _History(Struct):
     """The earlier messages of a series, as far as they decide the time of the next one."""
 
     own: TimedNumber | None = None
     """The time and the value of the last message that named a time."""
 
-    is_interrupted: bool = False
-    """Whether a message without a time has come since."""
+    is_in_run: bool = False
+    """Whether the previous message was a new value with a time. At that time, an earlier value may then return."""
 
     named_at_ns: int | None = None
     """The arrival of the first message that named this time. None if an earlier leader received it."""
@@ -141,6 +147,9 @@ class OwnTimes:
         self._raised: OrderedDict[tuple[SeriesKey, int], int] = OrderedDict()
         """The times of values without their own that were stored later than they arrived, by series and arrival."""
 
+        self._moved: OrderedDict[tuple[SeriesKey, TimedNumber], int] = OrderedDict()
+        """The times that values got in place of their own."""
+
     def time_of(
         self,
         series: SeriesKey,
@@ -172,39 +181,48 @@ class OwnTimes:
                 yield from self._without_own(series, history, number, arrival_ns, is_repeated=is_repeated)
             )
         own = TimedNumber(own_ns, number)
+        time_ns = yield from self._with_own(series, history, own, arrival_ns, is_repeated=is_repeated)
+        if time_ns is not None and time_ns != own_ns:
+            self._moved[series, own] = time_ns
+            if len(self._moved) > REMEMBERED_MAX:
+                self._moved.popitem(last=False)
+        return time_ns
+
+    def _with_own(
+        self, series: SeriesKey, history: _History, own: TimedNumber, arrival_ns: int, *, is_repeated: bool
+    ) -> Conversion[int | None]:
+        """Return the timestamp for a value whose message has one, or None if the value is stored already."""
         last, history.own = history.own, own
-        is_interrupted, history.is_interrupted = history.is_interrupted, False
-        if last == own and not is_interrupted:
+        if last == own:
             return None
         is_same_time = last is not None and last.time_ns == own.time_ns
         if not is_same_time:
             history.named_at_ns = arrival_ns
+        # A door that opens and closes within one tick of its clock repeats a time and a value, but no message.
+        may_be_back, history.is_in_run = is_same_time and history.is_in_run, True
+        newest = self._newest(series, own.time_ns)
+        if newest and last is None and not is_repeated:
+            # A new leader sees such a run only by its readings, which lie nanoseconds apart.
+            may_be_back = newest.time_ns - own.time_ns < SPACING_NS and newest.number != own.number
+        if newest and not may_be_back:
+            for time_ns in dict.fromkeys((own.time_ns, self._moved.get((series, own), own.time_ns))):
+                if (yield from self._stored_at(series, time_ns, newest)) == own.number:
+                    history.stored_ns, history.is_in_run = time_ns, is_repeated
+                    return None
         if own.time_ns in history.overtaken:
-            # A backlog that goes on after a revised value repeats what is stored.
-            is_later = last is not None and last.time_ns < own.time_ns
-            if is_later and (yield from self._number_at(series, own.time_ns)) == number:
-                return None
             return self._at_arrival(series, history, arrival_ns)
         if is_same_time:
             return (yield from self._after_same_time(series, history, arrival_ns))
         history.stored_ns = own.time_ns
-        newest = self._newest(series, own.time_ns)
-        if newest is None:
-            return own.time_ns
-        if own.time_ns == newest.time_ns:
-            stored: float | None = newest.number
-        else:
-            stored = yield from self._number_at(series, own.time_ns)
-        if stored is None:
+        if newest is None or (stored := (yield from self._stored_at(series, own.time_ns, newest))) is None:
             return own.time_ns
         if is_repeated:
             return (yield from self._time_of_repeated(series, history, stored, arrival_ns))
         history.named_at_ns = None
-        # After a change of leader, the time may be standing still while the value returns to its first.
-        may_be_back = last is None and own.number != newest.number
-        if stored == own.number and not may_be_back:
-            return None
         return self._at_arrival(series, history, arrival_ns)
+
+    def _stored_at(self, series: SeriesKey, time_ns: int, newest: TimedNumber) -> Conversion[float | None]:
+        return newest.number if time_ns == newest.time_ns else (yield from self._number_at(series, time_ns))
 
     def _history_of(self, series: SeriesKey, arrival_ns: int, *, is_repeated: bool) -> _History:
         """Return the history of a series in the LRU cache.
@@ -245,7 +263,7 @@ class OwnTimes:
             if len(self._raised) > REMEMBERED_MAX:
                 self._raised.popitem(last=False)
         history.stored_ns = time_ns
-        history.is_interrupted = True
+        history.is_in_run = False
         history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
         return time_ns
 
