@@ -41,6 +41,12 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "deep lists": lambda size: "[" * (size // 2) + "]" * (size // 2),
     "many deep lists": lambda size: "[" + ("[" * 300 + "]" * 300 + ",") * (size // 601) + "1]",
     "empty objects": lambda size: "[" + "{}," * (size // 3) + "1]",
+    "named items": lambda size: "[" + fields(size // 22, '{{"n":"a{}","v":1}}') + "]",
+    "rows": lambda size: "[" + fields(size // 28, '{{"t":176760{:04},"a":1}}') + "]",
+    "items of one name": lambda size: "[" + '{"n":"a","v":1},' * (size // 16) + "1]",
+    "nested named items": lambda size: (
+        "[" + ('{"n":"a","v":[' * 200 + "]}" * 200 + ",") * (size // 3201) + "1]"
+    ),
     "one key many times": lambda size: "{" + '"":"x",' * (size // 7) + '"model":"m","id":1,"mic":1}',
     "bare words": lambda size: "[" + "x," * (size // 2) + "x]",
     "open quotes": lambda size: '{"a' + '\\"' * (size // 2),

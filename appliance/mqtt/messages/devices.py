@@ -66,10 +66,10 @@ def device_of(topic: str, content: Mapping[str, object]) -> Device | None:
     Return None if it identifies none, or if the topic names the device already.
     """
     if is_domoticz(topic, content):
-        idx = _text(content["idx"])
+        idx = name_text(content["idx"])
         return None if idx in topic.split("/") else Device(idx, ("idx",), is_certain=True)
     keys = {"model": "model", "id": "id" if "id" in content else "ERTSerialNumber", "channel": "channel"}
-    parts = {part: text for part, key in keys.items() if (text := _text(content.get(key)))}
+    parts = {part: text for part, key in keys.items() if (text := name_text(content.get(key)))}
     if _THEENGS in topic:
         return None
     if "model" not in parts:
@@ -90,11 +90,11 @@ def _meter_of(topic: str, content: Mapping[str, object]) -> Device | None:
         inner = dict(message)
         key = next((key for key in _RTLAMR_IDS if key in inner), _RTLAMR_IDS[0])
         keys = "Type", f"Message.{key}"
-        model, own = _text(content["Type"]), _text(inner.get(key))
+        model, own = name_text(content["Type"]), name_text(inner.get(key))
     else:
         keys = "meter", "id"
-        model, own = _text(content.get("meter")), _text(content.get("id"))
-        name = _plain(_text(content.get("name")))
+        model, own = name_text(content.get("meter")), name_text(content.get("id"))
+        name = _plain(name_text(content.get("name")))
         if not _WMBUS_ID.fullmatch(own) or (name and name in map(_plain, topic.split("/"))):
             return None
     if not model or not own or _is_named(topic, {"model": model, "id": own}):
@@ -122,24 +122,24 @@ def relayed_device(event: object) -> tuple[str, Members] | None:
     if not isinstance(data, tuple):
         return None
     values = dict(data)
-    address = _text(values.get("address")) or _text(values.get("addr"))
+    address = name_text(values.get("address")) or name_text(values.get("addr"))
     return (address, tuple(each for each in data if each[0] not in ("address", "addr"))) if address else None
 
 
 def sender_of(key: str, value: object) -> str:
     """Return the value as text if its key is one that identifies a device, such as `mac` or `serial`, or else ""."""
-    return _text(value) if len(key) <= _KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
+    return name_text(value) if len(key) <= _KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
 
 
 def mesh_node(content: Mapping[str, object]) -> str:
     """Return the node whose message a Meshtastic gateway relays, or else ""."""
-    is_relayed = "payload" in content and _text(content.get("sender")).startswith("!")
-    return _text(content.get("from")) if is_relayed else ""
+    is_relayed = "payload" in content and name_text(content.get("sender")).startswith("!")
+    return name_text(content.get("from")) if is_relayed else ""
 
 
 def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:
     is_likely = topic.startswith("domoticz/") or any(key in content for key in _DOMOTICZ_KEYS)
-    return is_likely and bool(_text(content.get("idx")))
+    return is_likely and bool(name_text(content.get("idx")))
 
 
 def is_identifier(key: str, value: object) -> bool:
@@ -172,7 +172,7 @@ def _plain(text: str) -> str:
     return _SEPARATORS.sub("", text).lower()
 
 
-def _text(value: object) -> str:
+def name_text(value: object) -> str:
     """Return a JSON number or short string as text for a device's name, or "" for any other value."""
     if isinstance(value, float):
         value = f"{value:.0f}" if value.is_integer() else str(value)

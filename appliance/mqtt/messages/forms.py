@@ -106,7 +106,7 @@ class PayloadForms:
         except MessageRefused:
             return [], None
         found = reader.found
-        if found.naming is not NameSource.TOPIC:
+        if found.naming is not NameSource.TOPIC or reader.items.has_found:
             return [], None
         indexes = {placeholder: index for index, placeholder in enumerate(placeholders)}
         time, marked_ns = None, None

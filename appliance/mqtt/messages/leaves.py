@@ -4,19 +4,31 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from msgspec import Struct
 
-from appliance.mqtt.messages import lenient_json
+from appliance.ingest.readings import Series
+from appliance.mqtt.messages.lenient_json import Members
 from appliance.mqtt.messages.parsed import MessageRefused
-from appliance.names.from_tags import switch_value
+from appliance.names.from_tags import metric_name, switch_value
 from appliance.times.time_slice import ITEMS_PER_STEP
 
 PATH_CHARACTERS_MAX: Final = 4_096
 """The longest topic, and the longest path of keys."""
 
+VALUE: Final = "value"
+"""The metric of a value whose topic names none."""
+
+VALUE_KEYS: Final = frozenset(("value", "v", "val", "vb", "vs", "measurementvalue"))
+"""The keys at which an object holds the one value that its other members describe, as `plain_key` spells them."""
+
+BAD_VALUE: Final = float("nan")
+"""Takes the place of a value of bad quality. A NaN in the payload is another object, and is not stored."""
+
+_QUALITY_KEYS: Final = frozenset(("q", "Q", "quality", "Quality", "QUALITY"))
+_IS_GOOD: Final = re.compile(r"(good|true\Z)|bad|false\Z|invalid", re.IGNORECASE)
 
 _NESTED: Final = (tuple, list)
 
@@ -27,59 +39,109 @@ NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?",
 
 
 class Leaf(Struct):
-    """A value that is no list or object. `key` is the last key of its path.
+    """A part of a payload, in the end a value that is no list or object. `key` is the last key of its path.
 
-    `is_optional` says that it lies in a list of more than numbers. `list_length` is that of the longest list in which
-    it lies. `number` is set once the value is read as one.
+    `is_optional` says that it lies in a list of more than numbers. `list_length` is that of the longest list whose
+    index is in its path. `time_ns` is the time of the item in which it lies. `number` is set once it is read as one.
     """
 
+    sensor: str
     path: str
     key: str
     value: object
-    is_optional: bool
+    is_optional: bool = False
     list_length: int = 0
+    time_ns: int | None = None
     number: float = math.nan
 
+    @property
+    def series(self) -> Series:
+        return self.sensor, metric_name(self.path or VALUE)
 
-def leaves_of(path: str, content: object) -> Iterator[Leaf | None]:
-    """Yield the scalar values of parsed JSON depth-first, with their paths, and None wherever the caller may yield."""
-    pending = [iter([Leaf(path, path, content, is_optional=False)])]
+
+def positions_of(parent: Leaf) -> Iterator[Leaf]:
+    """Yield a Leaf for each item of a list. Its path ends in its index, and it has no key."""
+    content = parent.value
+    assert isinstance(content, list)
+    prefix = f"{parent.path}." if parent.path else ""
+    is_optional = parent.is_optional or not set(map(type, content)) <= {float, type(None)}
+    length = max(parent.list_length, len(content))
+    for index, inner in enumerate(content):
+        yield Leaf(parent.sensor, f"{prefix}{index}", "", inner, is_optional, length, parent.time_ns)
+
+
+def leaves_of(
+    root: Leaf, items_of: Callable[[Leaf], Iterator[Leaf | None]] = positions_of
+) -> Iterator[Leaf | None]:
+    """Yield the scalar values of parsed JSON depth-first, with their paths, and None wherever the caller may yield.
+
+    items_of: yields the items of a list.
+    """
+    pending: list[Iterator[Leaf | None]] = [iter([root])]
     count = 0
     while pending:
-        part = next(pending[-1], None)
-        if part is None:
-            pending.pop()
-        elif len(part.path) > PATH_CHARACTERS_MAX:
-            raise MessageRefused(f"a path of keys has more than {PATH_CHARACTERS_MAX} characters")
-        elif isinstance(part.value, _NESTED):
-            pending.append(_children(part, part.value))
-        else:
+        for part in pending[-1]:
+            count += 1
+            if count % ITEMS_PER_STEP == 0:
+                yield None
+            if part is None:
+                continue
+            if len(part.path) > PATH_CHARACTERS_MAX:
+                raise MessageRefused(f"a path of keys has more than {PATH_CHARACTERS_MAX} characters")
+            if isinstance(part.value, _NESTED):
+                pending.append(
+                    _members_of(part, part.value) if isinstance(part.value, tuple) else items_of(part)
+                )
+                break
             yield part
-        count += 1
-        if count % ITEMS_PER_STEP == 0:
-            yield None
+        else:
+            pending.pop()
 
 
-def _children(parent: Leaf, content: lenient_json.Members | list[object]) -> Iterator[Leaf]:
-    """Yield a Leaf for each member of an object or item of a list.
-
-    An item's path ends in its index, and it has no key.
-    """
+def _members_of(parent: Leaf, members: Members) -> Iterator[Leaf]:
     prefix = f"{parent.path}." if parent.path else ""
-    if isinstance(content, tuple):
-        for key, inner in content:
-            yield Leaf(prefix + key, key, inner, parent.is_optional, parent.list_length)
-    else:
-        is_optional = parent.is_optional or not set(map(type, content)) <= {float, type(None)}
-        length = max(parent.list_length, len(content))
-        for index, inner in enumerate(content):
-            yield Leaf(f"{prefix}{index}", "", inner, is_optional, length)
+    sensor, is_optional, length, time_ns = (
+        parent.sensor,
+        parent.is_optional,
+        parent.list_length,
+        parent.time_ns,
+    )
+    for key, inner in with_quality(members):
+        yield Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns)
+
+
+def plain_key(key: str) -> str:
+    return key.lower().replace("_", "")
+
+
+def quality_of(members: Members) -> tuple[str, bool] | None:
+    """Return the key that says whether an object's value is good, with its answer, or None if no key does.
+
+    A number is no answer: 0 is bad in OPC DA and good in OPC UA, and `q` may be a reactive power.
+    """
+    for key, value in members:
+        if key in _QUALITY_KEYS and isinstance(value, bool | str) and (match := _IS_GOOD.match(str(value))):
+            has_value = any(plain_key(each) in VALUE_KEYS for each, _ in members)
+            return (key, bool(match[1])) if has_value else None
+    return None
+
+
+def with_quality(members: Members) -> Members:
+    """Return an object with BAD_VALUE for a value of bad quality. Beside `co2`, that key is about the air instead."""
+    quality = quality_of(members)
+    if quality is None or quality[1]:
+        return members
+    return tuple(
+        (key, BAD_VALUE if plain_key(key) in VALUE_KEYS and not isinstance(value, _NESTED) else value)
+        for key, value in members
+    )
 
 
 def leaf_number(leaf: Leaf) -> float | None:
     """Return a leaf's value as a number, also for booleans, numeric text and on/off words, or else None.
 
-    Words for on and off stay text in a list, where they are names or choices. Infinity and NaN give None.
+    Words for on and off stay text in a list, where they are names or choices. Infinity and NaN give None,
+    except for BAD_VALUE.
     """
     value = leaf.value
     if isinstance(value, bool):
@@ -89,7 +151,7 @@ def leaf_number(leaf: Leaf) -> float | None:
         if not NUMBER.fullmatch(text):
             return None if leaf.is_optional and not leaf.key else switch_of(text)
         value = float(text)
-    return value if isinstance(value, float) and math.isfinite(value) else None
+    return value if isinstance(value, float) and (math.isfinite(value) or value is BAD_VALUE) else None
 
 
 def switch_of(text: str) -> float | None:
@@ -100,4 +162,4 @@ def switch_of(text: str) -> float | None:
 def number_of(value: object) -> float | None:
     """Return the number that is stored for a value of JSON, or None if none is."""
     is_small_integer = type(value) is int and abs(value) < 1 << 63
-    return leaf_number(Leaf("", "", float(str(value)) if is_small_integer else value, is_optional=False))
+    return leaf_number(Leaf("", "", "", float(str(value)) if is_small_integer else value))

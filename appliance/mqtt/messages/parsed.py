@@ -30,6 +30,12 @@ class NameSource(Enum):
     """The payload is line protocol, which can name any series."""
 
 
+class PositionName(str):
+    """The name of the item that a position of a list holds. It is stored even where other texts are not."""
+
+    __slots__ = ()
+
+
 class Value(NamedTuple):
     """A reading. `time_ns` is None if the message names no usable time."""
 

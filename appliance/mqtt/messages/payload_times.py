@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC
 from decimal import Decimal
 from typing import Final, NamedTuple
@@ -45,12 +45,12 @@ class OwnTime(NamedTuple):
     """The first time that is not used because it is ahead, if no time is plausible."""
 
 
-def own_time(content: Mapping[str, object], now_ns: int) -> OwnTime:
-    """Find the timestamp of a JSON object among its TIME_KEYS, and note why any of them is unusable."""
+def own_time(content: Mapping[str, object], now_ns: int, keys: Sequence[str] = TIME_KEYS) -> OwnTime:
+    """Find the timestamp of a JSON object among its `keys`, and note why any of them is unusable."""
     plausible: dict[str, int] = {}
     unusable: dict[str, str] = {}
     ahead_ns = None
-    for key in TIME_KEYS:
+    for key in keys:
         value = content.get(key)
         if value is None:
             continue

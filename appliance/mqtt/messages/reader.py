@@ -1,14 +1,14 @@
 """Parses MQTT messages into sensors, metrics, values and times. Pure functions.
 
-Invariants: the same topic and payload give the same names in every version. Each part of a message is a value, a
-time, a part of a name, empty, or counted as left out. A limit is checked before the work that it bounds, and one step
-takes a few milliseconds at most.
+Invariants: a series goes on in every version, unless it mixes several things. Each part of a message is a value, a
+time, a quality, a part of a name, empty, or counted as left out. A limit is checked before the work that it bounds,
+and one step takes a few milliseconds at most.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -37,11 +37,13 @@ from appliance.mqtt.messages.large_messages import (
 from appliance.mqtt.messages.leaves import (
     NUMBER,
     PATH_CHARACTERS_MAX,
+    VALUE,
     Leaf,
     leaf_number,
     leaves_of,
     switch_of,
 )
+from appliance.mqtt.messages.list_items import ListItems
 from appliance.mqtt.messages.parsed import MessageRefused, NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, is_plausible, own_time, unit_ns
 from appliance.mqtt.messages.text_rules import (
@@ -65,9 +67,6 @@ PAYLOAD_BYTES_MAX: Final = 64 << 10
 
 STEP_BYTES: Final = 1_024
 """The longest payload that is decoded and parsed in a single step."""
-
-VALUE: Final = "value"
-"""The metric of a value whose topic names none."""
 
 IDENTIFIER: Final = "an identifier"
 IDENTIFIERS_MAX: Final = 32
@@ -96,6 +95,9 @@ Exists = Callable[[Series, bool], bool]
 IsDiscovered = Callable[[Series], bool]
 """Returns whether a discovery message names a series as a state."""
 
+_Place = tuple[Series, int]
+"""A series, and a number that tells its dated items apart. Of other values with one name, only the last is stored."""
+
 
 def read_message(topic: str, payload: bytes, now_ns: int, filters: Filters | None = None) -> ParsedMessage:
     """Parse a whole message without yielding, as if no series existed. Raises MessageRefused if it cannot be stored."""
@@ -123,6 +125,7 @@ class MessageReader:
         filters: Filters,
         exists: Exists,
         is_discovered: IsDiscovered = lambda _: False,
+        holds_other_text: Callable[[Series, str], bool] = lambda *_: False,
     ) -> None:
         self._topic = topic
         self._payload = payload
@@ -130,6 +133,7 @@ class MessageReader:
         self._filters = filters
         self._has_series = exists
         self._is_discovered = is_discovered
+        self.items = ListItems(now_ns, self._has_any, is_discovered, holds_other_text)
         self._is_object = False
         self._has_relayed = False
         self._listed_senders: list[tuple[str, str]] = []
@@ -164,6 +168,9 @@ class MessageReader:
 
     def _exists(self, series: Series, *, is_text: bool = False) -> bool:
         return self._has_series(series, is_text)
+
+    def _has_any(self, series: Series) -> bool:
+        return self._exists(series) or self._exists(series, is_text=True)
 
     def _read(self) -> Steps[None]:
         if not self._topic:
@@ -213,9 +220,8 @@ class MessageReader:
     def _read_plain(self, content: object, time_ns: int | None = None) -> Steps[None]:
         """Read a value or a list, whose metric is the last level of the topic."""
         sensor, metric = _split(self._topic)
-        sensor = sensor_name(sensor)
-        leaves = yield from self._numbers(sensor, metric, content)
-        yield from self._take(sensor, leaves, time_ns)
+        leaves = yield from self._numbers(sensor_name(sensor), metric, content)
+        yield from self._take(leaves, time_ns)
 
     def _has_text_series(self) -> bool:
         """Return whether the topic has a series of text for its single values."""
@@ -239,13 +245,13 @@ class MessageReader:
         )
         if node := mesh_node(content):
             self.found.identifiers = [("from", node)]
-        if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
+        if device is not None and (device.is_certain or not (yield from self._any_exists(leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
             self.found = ParsedMessage(
                 naming=NameSource.TOPIC if is_gateway(self._topic) else NameSource.DEVICE
             )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
-        yield from self._take(sensor, leaves, time_ns)
+        yield from self._take(leaves, time_ns)
         self.found.ahead_ns = ahead_ns
         self._check_count()
 
@@ -257,10 +263,10 @@ class MessageReader:
         for index, event in enumerate(events[:EVENTS_MAX]):
             if relayed := relayed_device(event):
                 address, values = relayed
-                shared = [Leaf(f"params.events.0.data.{key}", key, None, False) for key, _ in values]
-                if not (yield from self._any_exists(sensor, shared)):
+                shared = [Leaf(sensor, f"params.events.0.data.{key}", key, None) for key, _ in values]
+                if not (yield from self._any_exists(shared)):
                     own = sensor_name(f"{self._topic}/{address}")
-                    yield from self._take(own, (yield from self._numbers(own, "", values)), time_ns)
+                    yield from self._take((yield from self._numbers(own, "", values)), time_ns)
                     self._check_count()
                     self.found.identifiers.clear()
                     self._has_relayed = True
@@ -275,9 +281,9 @@ class MessageReader:
         """Return the keys for which the sensor has no series."""
         return {key for key in keys if not self._exists((sensor, key))}
 
-    def _any_exists(self, sensor: str, leaves: list[Leaf]) -> Steps[bool]:
+    def _any_exists(self, leaves: list[Leaf]) -> Steps[bool]:
         for leaf in leaves:
-            if self._exists((sensor, metric_name(leaf.path or VALUE))):
+            if self._exists(leaf.series):
                 return True
             yield
         return False
@@ -294,7 +300,11 @@ class MessageReader:
         self._texts = []
         self._optional_texts = []
         self._listed_senders = []
-        for leaf in leaves_of(path, content):
+        self.items.position_names.clear()
+        dated_paths: set[str] = set()
+        further_rows: list[Leaf] = []
+        root = Leaf(sensor, path, path, content)
+        for leaf in leaves_of(root, partial(self._items_of, root)):
             if leaf is None:
                 yield
                 continue
@@ -308,25 +318,39 @@ class MessageReader:
                 continue
             leaf.number = number
             kept = optional if leaf.is_optional else required
-            if len(kept) <= VALUES_MAX:
+            if leaf.time_ns and leaf.path in dated_paths:
+                # The limits are about series, and the further rows of a buffer make none.
+                further_rows.append(leaf)
+            elif len(kept) <= VALUES_MAX:
                 kept.append(leaf)
+                if leaf.time_ns:
+                    dated_paths.add(leaf.path)
             else:
-                numbers.add_excess(leaf, is_named=self._is_named(sensor, leaf))
+                numbers.add_excess(leaf, is_named=self._is_named(leaf))
                 yield
         if self._listed_senders and all(leaf.key in TIME_KEYS for leaf in required):
             # Beside other numbers, a list names something else than the sender, such as its gateways.
             self.found.identifiers += self._listed_senders
         if len(required) + len(optional) <= SMALL_VALUES_MAX:
-            return required + optional
+            return required + optional + further_rows
         texts = self._texts + self._optional_texts
-        kept = yield from numbers.choose(texts, partial(self._is_named, sensor), self.found)
+        kept = yield from numbers.choose(texts, self._is_named, self.found)
         if self._other_content:
             self.found.why_cut = ""
-        return kept
+        paths = {leaf.path for leaf in kept}
+        rows = [leaf for leaf in further_rows if leaf.path in paths]
+        if count := len(further_rows) - len(rows):
+            self.found.counts[left_out.REFUSED] += count
+        return kept + rows
 
-    def _is_named(self, sensor: str, leaf: Leaf) -> bool:
+    def _items_of(self, root: Leaf, parent: Leaf) -> Iterator[Leaf | None]:
+        """Yield the items of a list. If that is the whole message, its rows get the series of a single object."""
+        base = Leaf(sensor_name(self._topic), "", "", None) if parent is root else None
+        return self.items.leaves(parent, base)
+
+    def _is_named(self, leaf: Leaf) -> bool:
         """Return whether a discovery message names the series of this leaf."""
-        return self._is_discovered((sensor, metric_name(leaf.path or VALUE)))
+        return self._is_discovered(leaf.series)
 
     def _note_sender(self, leaf: Leaf) -> None:
         """Record a leaf's value if it identifies the sending device.
@@ -353,12 +377,12 @@ class MessageReader:
         reason = self._unusable_times.get(leaf.path)
         return f"the time is not used, {reason}" if reason else ""
 
-    def _take(self, sensor: str, leaves: list[Leaf], time_ns: int | None) -> Steps[None]:
+    def _take(self, leaves: list[Leaf], time_ns: int | None) -> Steps[None]:
         """Add the numeric `leaves` and the collected texts to `found` as values, or count them as left out."""
-        numbers: dict[Series, Value] = {}
+        numbers: dict[_Place, Value] = {}
         are_readings, unusable_times = not self._other_content, self._unusable_times
         for count, leaf in enumerate(leaves, start=1):
-            series = sensor, metric_name(leaf.path or VALUE)
+            series = leaf.series
             is_ordinary = type(leaf.value) is float and leaf.path != VALUE and is_ordinary_key(leaf.key)
             is_plain_reading = are_readings and is_ordinary and leaf.path not in unusable_times
             if is_plain_reading or self._is_reading(series, leaf):
@@ -368,26 +392,29 @@ class MessageReader:
                 if is_code and not self._exists(series):
                     self._note_text(leaf)
                 else:
-                    self._keep(numbers, leaf, Value(series, leaf.number, time_ns))
+                    self._keep(numbers, leaf, Value(series, leaf.number, leaf.time_ns or time_ns))
             if count % ITEMS_PER_STEP == 0:
                 yield
-        texts: dict[Series, Value] = {}
+        texts: dict[_Place, Value] = {}
         for leaf in self._texts + self._optional_texts:
             if len(texts) >= TEXTS_MAX:
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
-            elif remark := self._why_no_text(series := (sensor, metric_name(leaf.path or VALUE)), leaf):
+            elif remark := self._why_no_text(series := leaf.series, leaf):
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
             else:
-                self._keep(texts, leaf, Value(series, str(leaf.value), time_ns))
+                self._keep(texts, leaf, Value(series, str(leaf.value), leaf.time_ns or time_ns))
             yield
         self.found.values += [*numbers.values(), *texts.values()]
+        if numbers or texts:
+            self.found.values += self.items.position_names
 
-    def _keep(self, taken: dict[Series, Value], leaf: Leaf, value: Value) -> None:
+    def _keep(self, taken: dict[_Place, Value], leaf: Leaf, value: Value) -> None:
         """Put a value into `taken`. If it replaces an earlier one of the same series, count that as left out."""
-        if earlier := taken.get(value.series):
+        place = value.series, len(taken) + 1 if leaf.time_ns else 0
+        if earlier := taken.get(place):
             remark = "not stored: a later value has the same name"
             self.found.leave_out(left_out.REFUSED, leaf.path, earlier.content, remark)
-        taken[value.series] = value
+        taken[place] = value
 
     def _is_reading(self, series: Series, leaf: Leaf) -> bool:
         """Return whether to store a numeric leaf.

@@ -1,0 +1,274 @@
+"""Finds the name and the time of each object in a list, so that its series do not depend on its position.
+
+A gateway lists only the tags that have changed, and a logger sends its buffer as rows. One rule serves all: the name of
+an item takes the place of its index, and the rows of a buffer need no index.
+
+Invariant: items with different names never write one series, and the cost is linear in the size of the payload.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from itertools import islice
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from appliance.ingest.readings import Series
+from appliance.mqtt.messages.devices import name_text
+from appliance.mqtt.messages.leaves import (
+    VALUE_KEYS,
+    Leaf,
+    leaves_of,
+    plain_key,
+    positions_of,
+    quality_of,
+    with_quality,
+)
+from appliance.mqtt.messages.lenient_json import Members
+from appliance.mqtt.messages.parsed import PositionName, Value
+from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
+from appliance.mqtt.messages.text_rules import why_unfit
+from appliance.times.nanoseconds import SECOND_NS
+
+NAME_METRIC: Final = "$name"
+"""The series of text beside those of a position, which says whose values they hold. It is empty after a second name."""
+
+PATHS_MAX: Final = 32
+"""The values of an item that are searched for a stored series. The bound keeps the cost of nested lists linear."""
+
+_DEVICE_KEYS: Final = (
+    "devicename", "deviceid", "device", "sensorname", "sensorid", "sensor", "serialnumber", "serial", "sn", "mac",
+    "address", "addr",
+)  # fmt: skip
+_NAME_KEYS: Final = (
+    "name", "n", "tagname", "tag", "tagid", "resourcename", "nodeid", "key", "metric", "measurement", "parameter",
+    "variable", "register", "label",
+)  # fmt: skip
+_CHANNEL_KEYS: Final = ("channel", "ch")
+_KIND_KEYS: Final = ("type", "measurementid")
+"""The keys that give the parts of a name, as `plain_key` spells them. The first of each group counts."""
+
+_KNOWN_KEYS: Final = frozenset((*_DEVICE_KEYS, *_NAME_KEYS, *_KIND_KEYS, "id"))
+_TIME_KEYS: Final = (*dict.fromkeys(map(plain_key, TIME_KEYS)), "t", "origin", "datetime", "date")
+
+_ID_KEY: Final = re.compile(r"(?:[_-]ids?|I[dD]s?)\Z")
+_SERIAL: Final = re.compile(r"\A\d++\Z|(?=[a-f]{0,7}\d)[\da-f]{8}", re.ASCII | re.IGNORECASE)
+"""An id that a program may have counted or drawn for one row."""
+
+_SENML_VALUES: Final = frozenset(("v", "vs", "vb", "vd", "s"))
+_SENML_BASES: Final = frozenset(("bn", "bt", "bv", "bs", "bver"))
+_SENML_KEYS: Final = _SENML_VALUES | _SENML_BASES | {"n", "u", "bu", "t", "ut"}
+_SENML_RELATIVE_S: Final = 1 << 28
+"""A time of SenML below this counts from now (RFC 8428, section 4.5.3)."""
+
+
+class _Item(Struct):
+    """An item of a list. `members` are those that give neither its name, its time nor its quality."""
+
+    position: Leaf
+    members: Members = ()
+    name: str = ""
+    is_unique: bool = False
+    """Whether the name is that of one thing. Several probes may share a mere kind, such as `temperature`."""
+
+    time_ns: int | None = None
+    is_ahead: bool = False
+    is_row: bool = False
+    """Whether only its time tells it from the other items."""
+
+
+class ListItems:
+    """Places the items of the lists in one message."""
+
+    def __init__(
+        self,
+        now_ns: int,
+        exists: Callable[[Series], bool],
+        is_discovered: Callable[[Series], bool],
+        holds_other_text: Callable[[Series, str], bool],
+    ) -> None:
+        """Prepare for a message that arrives at `now_ns`.
+
+        exists, is_discovered: return whether a series is stored, and whether a discovery message names it.
+        holds_other_text: returns whether a series has a latest text, and that is not the given one.
+        """
+        self._now_ns = now_ns
+        self._exists = exists
+        self._is_discovered = is_discovered
+        self._holds_other_text = holds_other_text
+        self.position_names: list[Value] = []
+        """The values to store for NAME_METRIC."""
+
+        self.has_found = False
+        """Whether an item had a name or a time."""
+
+    def leaves(self, parent: Leaf, base: Leaf | None = None) -> Iterator[Leaf | None]:
+        """Yield the items of the list at `parent`, each at its path and with its time, and None between steps.
+
+        base: the place of the items that need no index, if that is not the list's own.
+        """
+        assert isinstance(parent.value, list)
+        if not {tuple, list} & set(map(type, parent.value)):
+            yield from positions_of(parent)
+            return
+        items: list[_Item] = []
+        groups: dict[str, list[_Item]] = {}
+        bases: dict[str, object] = {}
+        for position in _flattened(parent):
+            items.append(item := self._item_at(position, bases))
+            if item.name or item.is_row or item.is_ahead:
+                groups.setdefault(item.name, []).append(item)
+            yield None
+        for group in groups.values():
+            _tell_apart(group)
+            yield None
+        for item in items:
+            yield from self._placed(item, base or parent, is_alone=len(items) == 1)
+            yield None
+
+    def _item_at(self, position: Leaf, bases: dict[str, object]) -> _Item:
+        if not isinstance(position.value, tuple):
+            return _Item(position)
+        members = _resolved(with_quality(position.value), bases, self._now_ns)
+        content = {plain_key(key): value for key, value in members}
+        time = own_time(content, self._now_ns, _TIME_KEYS)
+        quality = quality_of(members)
+        has_other_id = any(
+            _ID_KEY.search(key[-4:]) and plain_key(key) not in _KNOWN_KEYS for key, _ in members
+        )
+        may_be_numbered = bool(time.keys or time.unusable) and quality is None
+        parts = _name_parts(content, has_other_id=has_other_id, may_be_numbered=may_be_numbered)
+        self.has_found |= bool(parts or time.keys or bases)
+        used = {*parts, *time.keys, plain_key(quality[0]) if quality and parts else None}
+        return _Item(
+            position,
+            tuple(member for member in members if plain_key(member[0]) not in used),
+            ".".join(f"{key}={text}" if text.isdigit() else text for key, text in parts.items()),
+            is_unique=not parts.keys() <= {*_KIND_KEYS},
+            time_ns=time.time_ns,
+            is_ahead=time.ahead_ns is not None,
+            is_row=time.time_ns is not None and not has_other_id and "id" not in content,
+        )
+
+    def _placed(self, item: _Item, base: Leaf, *, is_alone: bool) -> list[Leaf]:
+        """Return the leaves of an item: under its name, as a row, or else at its position."""
+        position = item.position
+        position.time_ns = item.time_ns or position.time_ns
+        if not (item.name or item.is_row):
+            return [position]
+        path = ".".join(filter(None, (base.path, item.name)))
+        whole = Leaf(base.sensor, path, "", item.members, True, base.list_length, position.time_ns)
+        if not item.name:
+            # Some devices wrap each single reading in a list.
+            is_continued = is_alone and self._has_series([position]) and not self._has_series([whole])
+            is_described = any(self._is_discovered(leaf.series) for leaf in _first_leaves(position))
+            return [position if is_continued or is_described else whole]
+        named = _with_value_at_name(whole)
+        return [position] if self._keeps_position(item, named) else named
+
+    def _keeps_position(self, item: _Item, named: list[Leaf]) -> bool:
+        """Return whether a named item continues the series of its position, and note the name that these hold."""
+        if why_unfit(item.name) or not self._has_series([item.position]):
+            return False
+        series = replace(item.position, path=f"{item.position.path}.{NAME_METRIC}").series
+        if self._holds_other_text(series, item.name) or self._has_series(named):
+            if not self._exists(series) or self._holds_other_text(series, ""):
+                self.position_names.append(Value(series, PositionName(""), None))
+            return False
+        self.position_names.append(Value(series, PositionName(item.name), None))
+        return True
+
+    def _has_series(self, leaves: list[Leaf]) -> bool:
+        names = (leaf.series for each in leaves for leaf in _first_leaves(each))
+        return any(self._exists(series) or self._is_discovered(series) for series in names)
+
+
+def _first_leaves(root: Leaf) -> Iterator[Leaf]:
+    return filter(None, islice(leaves_of(root), PATHS_MAX))
+
+
+def _flattened(parent: Leaf) -> Iterator[Leaf]:
+    """Yield the items of a list, and in place of a list of objects its items. Decoders make one for each frame."""
+    for position in positions_of(parent):
+        if isinstance(position.value, list) and position.value and isinstance(position.value[0], tuple):
+            yield from positions_of(position)
+        else:
+            yield position
+
+
+def _name_parts(content: dict[str, object], *, has_other_id: bool, may_be_numbered: bool) -> dict[str, str]:
+    """Return the parts of an item's name by their keys: its device, its channel, and its name, or else id and kind.
+
+    has_other_id: an unknown key may tell it from the others, so an id, a channel or a kind is no name by itself.
+    may_be_numbered: it may be a row of a buffer, whose id is new each time.
+    """
+
+    def first(keys: tuple[str, ...]) -> dict[str, str]:
+        return next(({key: text} for key in keys if key in content and (text := name_text(content[key]))), {})
+
+    device, name, own_id = first(_DEVICE_KEYS), first(_NAME_KEYS), first(("id",))
+    if own_id and may_be_numbered and _SERIAL.search(own_id["id"]):
+        own_id, has_other_id = {}, True
+    if has_other_id and not (device or name):
+        return {}
+    return device | first(_CHANNEL_KEYS) | (name or own_id | first(_KIND_KEYS))
+
+
+def _tell_apart(group: list[_Item]) -> None:
+    """Give an index to the items of one name, or of none, unless their times make them readings of one thing."""
+    first = group[0]
+    if len(group) == 1:
+        return
+    is_forecast = any(item.is_ahead for item in group)
+    is_simultaneous = all(item.time_ns == first.time_ns for item in group)
+    is_repeat = first.is_unique and first.time_ns is not None
+    if is_forecast or (is_simultaneous and not is_repeat and _have_common_path(first, group[1])):
+        for index, item in enumerate(group):
+            item.name = item.name and f"{item.name}.{index}"
+            item.is_row = False
+            item.time_ns = None if is_forecast else item.time_ns
+
+
+def _have_common_path(*items: _Item) -> bool:
+    paths = [{leaf.path for leaf in _first_leaves(Leaf("", "", "", item.members))} for item in items]
+    return bool(set.intersection(*paths))
+
+
+def _with_value_at_name(whole: Leaf) -> list[Leaf]:
+    """Split a named item into its value, which needs no key after the name, and its other members."""
+    assert isinstance(whole.value, tuple)
+    for index, (key, value) in enumerate(whole.value):
+        if plain_key(key) in VALUE_KEYS:
+            others = whole.value[:index] + whole.value[index + 1 :]
+            return [replace(whole, key=key, value=value), replace(whole, value=others)]
+    return [whole]
+
+
+def _resolved(members: Members, bases: dict[str, object], now_ns: int) -> Members:
+    """Apply the base fields of SenML (RFC 8428) to a record, and keep them in `bases` for the next records.
+
+    Any other object is returned as it is.
+    """
+    record = dict(members)
+    is_record = (
+        bases or not _SENML_BASES.isdisjoint(record) or ("n" in record and _SENML_VALUES & record.keys())
+    )
+    if not is_record or not record.keys() <= _SENML_KEYS:
+        return members
+    bases |= {key: record.pop(key) for key in _SENML_BASES & record.keys()}
+    if isinstance(base_name := bases.get("bn"), str) and isinstance(name := record.get("n", ""), str):
+        record["n"] = base_name + name
+    if "bt" in bases:
+        record.setdefault("t", 0.0)
+    for key in ("v", "s", "t"):
+        if isinstance(base := bases.get(f"b{key}"), float) and isinstance(number := record.get(key), float):
+            record[key] = base + number
+    # Without a base, a small positive `t` is more likely a temperature than a time in the future.
+    limit_s = _SENML_RELATIVE_S if "bt" in bases else 0
+    if isinstance(time_s := record.get("t"), float) and -_SENML_RELATIVE_S < time_s <= limit_s:
+        record["t"] = str(now_ns + int(Decimal(repr(time_s)) * SECOND_NS))
+    return tuple(record.items())
