@@ -31,7 +31,8 @@ def test_an_unknown_load_is_refused_with_the_known_ones(capsys: pytest.CaptureFi
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "option"), [pytest.param([], "--publish", marks=pytest.mark.long), (["roll_ups"], "--series")]
+    ("words", "option"),
+    [pytest.param([], "--publish", marks=pytest.mark.long), (["many_series"], "--large-series")],
 )
 def test_a_load_gets_the_arguments_behind_its_name(words: list[str], option: str) -> None:
     command = [sys.executable, "-m", "benchmarks", *words, "--help"]
