@@ -37,7 +37,7 @@ HELP = {
     Mode.KEEPING: "with policies, corrections, deletes, small disks and clocks that are ahead",
     Mode.ALARMS: "with a household that has alarms",
     Mode.BROKER: "with the MQTT broker and its clients",
-    Mode.UPGRADING: "from an earlier version, node by node",
+    Mode.UPGRADING: "from the previous release, node by node",
     Mode.SHORT: "schedules of a few seconds, with faults that are aimed at votes, chunks and changes of members",
 }
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from appliance import features
 from appliance.replication.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.alarms.rules import Condition, Rule
@@ -58,8 +57,9 @@ class Fan:
         send()
 
     def _is_ready(self, machine: Machine) -> bool:
-        if machine.process is None or (state := machine.process.core.state).feature_level < features.V0_8:
+        if machine.process is None:
             return False
+        state = machine.process.core.state
         if not self._window_count:
             return True
         means = state.find_series(SHAKING.sensor, SHAKING.metric)

@@ -13,7 +13,6 @@ from functools import partial
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from appliance import features
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.errors import NotApplied
 from appliance.replication.writes.outcome import Outcome
@@ -233,7 +232,7 @@ class Household:
         elif not self.is_resting:
             write = Write([Reading(SENSOR, AVAILABILITY, EPOCH_NS + now_ns, 0)])
             self._number(write, 2 * 10**9)
-            self._submit(write, lambda _: None, level=features.V0_3)
+            self._submit(write, lambda _: None)
         self._schedule.after(self._rng.randint(50, 250) * MILLISECOND_NS, self._write)
 
     def _write_readings(self) -> None:
@@ -248,7 +247,7 @@ class Household:
             reading = Reading(NEIGHBOUR, "temperature", now, self._sequence)
             foreign = Write([reading], producer_id=PRODUCER, sequence=2**63 + self._sequence, token=NEIGHBOUR)
             self._by_sequence[PRODUCER, foreign.sequence] = foreign.sequence
-            self._submit(foreign, lambda _: None, level=features.V0_2)
+            self._submit(foreign, lambda _: None)
 
     def _reading(self, now: int) -> Reading:
         """Return a reading of now. A misdated one is old, repeats the last time, or is of the future.
@@ -273,16 +272,10 @@ class Household:
         operation.producer_id, operation.sequence = PRODUCER, self._sequence
         self._by_sequence[PRODUCER, self._sequence] = identity + self._sequence
 
-    def _submit(
-        self,
-        sent: command_pb2.Operation | Write,
-        done: Callable[[Outcome], None],
-        *,
-        level: int = features.FIRST,
-    ) -> None:
-        """Send an operation to any node, if that has applied this feature level."""
+    def _submit(self, sent: command_pb2.Operation | Write, done: Callable[[Outcome], None]) -> None:
+        """Send an operation to any node."""
         process = self._rng.choice(self._machines).process
-        if process is None or process.core.state.feature_level < level:
+        if process is None:
             done(NotApplied("connection refused"))
             return
         is_told = False

@@ -13,7 +13,6 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from appliance import features
 from appliance.alarms.interfaces import NoSender, NotificationSender
 from appliance.alarms.jobs import AlarmJobs
 from appliance.consensus import ConsensusOptions
@@ -28,7 +27,6 @@ from appliance.replication.serving.interfaces import AddressSetter
 from appliance.state import Applied, StateOptions
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation.disk import DiskSpeed, SimWorkers
-from tests.simulation.failure import require
 from tests.simulation.lmdb_disk import open_disk
 from tests.simulation.ring_disk import RingDisk
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, Action, MachineClock, Schedule
@@ -212,9 +210,6 @@ class Process:
         cluster = self.machine.cluster
         self.nonce = machine.rng.getrandbits(63) + 1
         active.now_s = machine.clock.monotonic_ns() / 1e9
-        if isinstance(machine.disk, RingDisk) and machine.disk.ring.pages:
-            knows_ring = cluster.state.feature_level_max >= features.V0_3
-            require(knows_ring, "may_go_back", f"the earlier version refuses the disk of {machine.name}")
         journal, store = open_disk(machine.disk)
         self.core = NodeCore(
             Self(

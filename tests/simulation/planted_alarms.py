@@ -131,7 +131,7 @@ def timers_stop_during_commits(patch: Patch) -> None:
 
 def timers_count_twice(patch: Patch) -> None:
     """Let a leader count again what its last entry has counted."""
-    mutate(patch, WritePath, "_propose", "NOT_MEASURED\n    self._set_idle_time(0)", "NOT_MEASURED")
+    mutate(patch, WritePath, "_propose", "running_time()\n    self._set_idle_time(0)", "running_time()")
 
 
 def future_taken_for_present(patch: Patch) -> None:

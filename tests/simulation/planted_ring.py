@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from appliance.storage import ring_journal, ring_pages
@@ -10,8 +9,7 @@ from appliance.storage.ring_journal import RingJournal
 from tests.simulation.bugs import Bug, Search
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.planted import nodes_return_from_their_disks
-from tests.simulation.script import NO_KINDS
-from tests.simulation.world import Mode, Plan, World
+from tests.simulation.world import Plan, World
 
 
 def _mutate_choice(patch: Patch, old: str, new: str) -> None:
@@ -88,11 +86,6 @@ def ring_trusts_unflushed(patch: Patch) -> None:
     mutate(patch, RingJournal, "begin_boot", "self.commit(())", "pass")
 
 
-def ring_before_level(patch: Patch) -> None:
-    """Begin the ring while other members have an earlier version."""
-    mutate(patch, RingJournal, "_try_to_create_ring", "if not self._may_create_ring:", "if False:")
-
-
 def _seeds_with(fault: str) -> Search:
     """Return a search through the seeds that draw this kind of fault, without their other faults."""
 
@@ -105,16 +98,11 @@ def _seeds_with(fault: str) -> Search:
     return Search(plan_of)
 
 
-_UPGRADES: Final = Search(
-    partial(Plan, mode=Mode.UPGRADING, size=3, operations_per_second=20, kinds=NO_KINDS)
-)
-
 BUGS: Final = (
     Bug(ring_earlier_lap, _seeds_with("restart_storm"), "same_in_ring|amnesia"),
     Bug(ring_lap_before_entries, nodes_return_from_their_disks, "one_write"),
     Bug(ring_drain_without_peers, _seeds_with("restart_storm"), "same_in_ring"),
     Bug(ring_vote_in_page, nodes_return_from_their_disks, "same_in_ring"),
     Bug(ring_trim_in_page, nodes_return_from_their_disks, "same_in_ring"),
-    Bug(ring_before_level, _UPGRADES, "may_go_back"),
 )
 """The bugs that a cluster shows. The others have scripts in test_ring.py."""

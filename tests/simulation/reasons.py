@@ -1,8 +1,7 @@
 """The only reasons for which a checker lets a broken rule pass, or a fault is not made.
 
 Invariant: each value is the passage of docs/start/promises.md or docs/reference/exceptions.md that allows it, and
-test_reasons.py finds it there. Those about an old release are in docs/reference/releases.md. A reason excuses one
-reading or message, never the rest of a run.
+test_reasons.py finds it there. A reason excuses one reading or message, never the rest of a run.
 """
 
 from __future__ import annotations
@@ -35,8 +34,6 @@ class Reason(Enum):
     PUT_BEFORE_SUCCESSOR = "is put before its successor's readings"
     CAME_LATE = "Any other old value that came late may be the latest until the device sends again."
     DATED_AHEAD = "A value that a clock dated ahead may be the latest until that time has passed"
-    BEFORE_SPOOLS = "An older message that waited there may become a device's latest."
-    BEFORE_STORED_TIME = "After a power cut without a time server, the cluster's time may go back"
     TIME_SERVER = "**Protection from a wrong date that you or a time server confirm.**"
 
     # A disk is damaged or forgets.

@@ -37,7 +37,7 @@ class MemoryRing:
         self._disk = disk
         self.capacity = capacity
         self.pages: list[bytes] = []
-        """Empty until the ring is made. From then on, earlier versions refuse the disk."""
+        """Empty until the ring is made."""
 
         self.overwritten: dict[int, bytes] = {}
         """The earlier content of each page that was written since the last commit of the backing journal."""

@@ -2,10 +2,8 @@
 
 import pytest
 
-from appliance import features
 from appliance.errors import ConditionFailed, NoLeader, NotFound, OutcomeUnknown, Quarantined
 from appliance.model import Configuration, MemberId, hex_id
-from appliance.state import StateOptions
 from appliance.state.membership import AddLearner, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
@@ -98,11 +96,8 @@ def test_a_leader_that_is_elected_again_ignores_an_attempt_of_its_earlier_term()
         assert asked.member_id in process_of(first).core.log.configuration.voters
 
 
-@pytest.mark.parametrize(("level", "is_made"), [(features.LEVEL, False), (features.V0_5, True)])
-def test_a_number_that_comes_twice_is_a_new_attempt_only_from_an_old_version(
-    level: int, is_made: bool
-) -> None:
-    with stage(state=StateOptions(feature_level_max=level)) as s:
+def test_a_number_that_comes_twice_is_no_new_attempt() -> None:
+    with stage() as s:
         leader, asked, other = s.nodes
         s.elect(leader)
         s.cut(leader, other)
@@ -112,7 +107,7 @@ def test_a_number_that_comes_twice_is_a_new_attempt_only_from_an_old_version(
         s.connect(leader, other)
         s.links.repeat(asked.member_id, leader.member_id, "membership_request", -1)
         s.wait(100)
-        assert (asked.member_id in process_of(leader).core.log.configuration.learners) == is_made
+        assert asked.member_id not in process_of(leader).core.log.configuration.learners
 
 
 def test_a_change_succeeds_although_each_answer_takes_longer_than_the_first_timeout() -> None:

@@ -3,10 +3,8 @@
 import pytest
 
 from appliance.consensus.fitness import HANDOVERS_PER_HOUR_MAX
-from appliance.consensus.progress import Progress
 from appliance.node.status.leader_problems import slow_disk_problem, slow_leader_problem
 from appliance.replication.membership.handover import Handover
-from raftberry.internal.v1.peer_pb2 import AppendEntriesReply, HeartbeatReply
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
 from tests.simulation.script import Stage, leader_of, process_of
@@ -156,20 +154,6 @@ def test_a_slow_leader_does_not_hand_over_to_a_full_disk() -> None:
         write_for(s, 25)
         assert election_count(s) == 0
         assert problem(s)
-
-
-def test_voters_that_state_no_delay_stay_eligible() -> None:
-    note = Progress.note_live_answer
-
-    def note_as_from_0_7(progress: Progress, answer: AppendEntriesReply | HeartbeatReply) -> None:
-        answer.ClearField("delay_ms")
-        note(progress, answer)
-
-    with led_stage() as s:
-        s.patch.setattr(Progress, "note_live_answer", note_as_from_0_7)
-        slow_journals(s.nodes[:1])
-        write_for(s, 20)
-        assert election_count(s) == 1
 
 
 def test_a_slow_leader_never_hands_back_to_a_node_that_gave_way_for_its_link() -> None:

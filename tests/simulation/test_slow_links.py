@@ -6,10 +6,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from appliance import features
 from appliance.replication.options import NodeOptions
 from appliance.replication.writes.outcome import Outcome
-from appliance.state import StateOptions
 from appliance.state.operations import put_key
 from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
@@ -114,16 +112,6 @@ def test_a_follower_on_a_weak_link_knows_of_the_majority_while_the_others_keep_c
             s.wait(100)
             assert weak.clock.monotonic_ns() - (process.core.engine.confirmed_ns() or 0) < SECOND_NS
         s.finish()
-
-
-def test_no_heartbeat_overtakes_beside_a_member_that_would_not_check_the_live_lane() -> None:
-    with stage(state=StateOptions(feature_level_max=features.V0_5)) as s:
-        leader, follower, _ = s.nodes
-        s.elect(leader)
-        s.hold(leader, follower)
-        s.put(leader)
-        s.wait(1_000)
-        assert not s.links.under_way(leader.member_id, follower.member_id, "bulk")
 
 
 def test_a_snapshot_lets_no_election_timeout_expire() -> None:

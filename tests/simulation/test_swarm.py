@@ -91,7 +91,7 @@ OFTEN = {
         "broker_operations_duplicate",
         "broker_checked_retained",
     ),
-    Mode.UPGRADING: ("log_write", "log_write_listed", "log_write_again_as_write_batch"),
+    Mode.UPGRADING: ("downgrades",),
     Mode.SHORT: ("event_absent", "event_asked_to_take_over", "event_removed"),
 }
 """The further events that a dozen whole seeds of a mode bring."""

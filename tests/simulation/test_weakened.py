@@ -7,7 +7,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from appliance import features
 from appliance.consensus.fitness import HANDOVERS_PER_HOUR_MAX
 from appliance.consensus.link_trial import LinkTrial
 from appliance.consensus.slow_link import SlowLink
@@ -153,13 +152,12 @@ def test_a_leader_gives_way_within_one_large_entry_if_other_links_are_far_quicke
         assert election_count(s) == count
 
 
-@pytest.mark.parametrize(("level", "count"), [(features.V0_6, 0), (features.V0_7, 1)])
-def test_links_are_tried_only_if_all_members_know_the_frames(level: int, count: int) -> None:
-    with led_stage(StateOptions(feature_level_max=level)) as s:
+def test_a_leader_with_a_slow_link_hands_over_after_a_trial() -> None:
+    with led_stage() as s:
         s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
         append_large(s, 200_000)
         s.wait(8_000)
-        assert election_count(s) == count
+        assert election_count(s) == 1
 
 
 def test_a_leader_stays_if_its_link_is_quick_again_at_the_trial() -> None:

@@ -1,10 +1,7 @@
-"""An upgrade node by node under faults. The seed decides the feature level of the earlier version.
+"""An upgrade node by node under faults, from the feature level of the previous release to today's.
 
-The earlier version is today's node, held at that level, and it writes the operations of its time.
-tests/state/releases compares that state machine with those of the real releases.
-`script/check upgrade` runs whole versions, on real processes.
-
-Level 3 has no alarms, so a world with alarms begins at a later one.
+The earlier version is today's node, held at that level. tests/state/releases compares that state machine with the real
+release. `script/check upgrade` runs whole versions, on real processes.
 """
 
 from __future__ import annotations
@@ -12,37 +9,15 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable
-from typing import Any
 
 from msgspec.structs import replace
 
 from appliance import features
-from appliance.state import StateMachine, StateOptions
-from appliance.storage.store import StoreReader
-from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS, Schedule
-from tests.state.alarms.batches import as_listed
 
 UPGRADE_NS = 16 * SECOND_NS
 """The usual time until all machines are upgraded. Faults go on after it, at the new level."""
-
-
-class ListingStateMachine(StateMachine):
-    """The state machine before batches, which writes one reading of each of several series as `write_listed`."""
-
-    def with_refs(self, operation: command_pb2.Operation) -> command_pb2.Operation:
-        listed = as_listed(self, operation) if self.feature_level >= features.V0_1 else None
-        return listed or super().with_refs(operation)
-
-
-class EitherStateMachine:
-    """The stand-in for StateMachine in the node's core."""
-
-    @staticmethod
-    def restore(reader: StoreReader, options: StateOptions) -> Any:
-        is_listing = options.feature_level_max == features.V0_1
-        return (ListingStateMachine if is_listing else StateMachine).restore(reader, options)
 
 
 class Upgrades:
@@ -53,12 +28,7 @@ class Upgrades:
         rng: random.Random,
         restart: Callable[[Machine], None],
         counts: Counter[str],
-        *,
-        seed: int,
-        has_alarms: bool = False,
     ) -> None:
-        levels = (features.V0_1,) if has_alarms else (features.V0_1, features.V0_1_EARLY)
-        self._earlier_level = levels[seed % len(levels)]
         self._machines = machines
         self._schedule = schedule
         self._rng = rng
@@ -68,7 +38,7 @@ class Upgrades:
     def begin(self) -> None:
         """Give all machines the earlier version. Call it before they start."""
         for machine in self._machines:
-            self._install(machine, self._earlier_level)
+            self._install(machine, features.OLDEST)
         self._last = self._rng.choice(self._machines)
         """The machine that is upgraded last. While it is a member, the cluster's level cannot rise."""
 
@@ -89,7 +59,7 @@ class Upgrades:
         upgraded = [machine for machine in others if not _is_earlier(machine)]
         if upgraded and self._is_level_held() and self._rng.random() < 0.25:
             self._counts["downgrades"] += 1
-            self._install(self._rng.choice(upgraded), self._earlier_level)
+            self._install(self._rng.choice(upgraded), features.OLDEST)
         else:
             self._counts["upgrades"] += 1
             self._install(self._rng.choice([*filter(_is_earlier, others)] or [self._last]), features.LEVEL)

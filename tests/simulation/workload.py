@@ -191,7 +191,7 @@ class Client:
 
     def _write(self) -> None:
         weights = WEIGHTS
-        if self._describes and self._level >= features.V0_2:
+        if self._describes:
             weights = WEIGHTS | {"describe": DESCRIBE_WEIGHT}
         self.write(self._rng.choices(list(weights), list(weights.values()))[0])
 
@@ -212,7 +212,7 @@ class Client:
     def _operation(self, kind: str, identity: int) -> tuple[Sent, str]:
         rng = self._rng
         if kind == "write":
-            write = draw_write(rng, identity, self._schedule.now_ns, with_text=self._level >= features.V0_2)
+            write = draw_write(rng, identity, self._schedule.now_ns)
             self._history.reference.meant[identity] = write.readings
             return write, ""
         if kind == "forget":

@@ -20,7 +20,6 @@ from appliance.consensus import ConsensusOptions
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId
-from appliance.replication import core as node_core
 from appliance.replication.options import NodeOptions
 from appliance.replication.serving.interfaces import AddressSetter, NoSetter
 from appliance.state import Applied, StateOptions
@@ -62,7 +61,7 @@ from tests.simulation.reasons import Reason
 from tests.simulation.ring_disk import RingDisk
 from tests.simulation.scene import leader_among
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, MachineClock, Schedule
-from tests.simulation.upgrades import EitherStateMachine, Upgrades
+from tests.simulation.upgrades import Upgrades
 from tests.simulation.weakened import Weakness, run_weakened
 from tests.simulation.workload import Client
 from tests.storage.memory import MemoryDisk
@@ -279,8 +278,6 @@ class World:
             self._rng("upgrades"),
             self.restart,
             self.counts,
-            seed=plan.seed,
-            has_alarms=Mode.ALARMS in plan.mode,
         )
         client_count = rng.randint(3, 9)
         burst_max = rng.choice((2, 4, 8, 16))
@@ -364,8 +361,6 @@ class World:
             sizes = (*sizes, *seams.KEEPING_SIZES)
         if Mode.SHORT in self.plan.mode:
             sizes = (*sizes, *seams.draw_short_sizes(self._rng("short sizes")))
-        if Mode.UPGRADING in self.plan.mode:
-            sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)
 
     def start(self) -> None:

@@ -10,8 +10,7 @@ from typing import Final
 import numpy as np
 from msgspec import Struct
 
-from appliance import features, limits
-from appliance.errors import ConditionFailed
+from appliance import limits
 from appliance.model import ValueType
 from appliance.names.origins import FieldType, Origin
 from appliance.state.operations import encode_columns, write_readings
@@ -51,16 +50,13 @@ class Write(Struct):
     token: str = ""
 
     def operation(self, process: Process) -> command_pb2.Operation:
-        """Return the operation that a node makes, in the way of its version. Raises NotApplied."""
+        """Return the operation that a node makes. Raises NotApplied."""
         state = process.core.state
-        known_level = process.machine.cluster.state.feature_level_max
         has_text = any(isinstance(one.value, str) for one in self.readings)
-        if known_level >= features.V0_2 and (self.is_batch or has_text):
+        if self.is_batch or has_text:
             operation = state.write_operation(
                 batch_of(self.readings, state), has_sequence=bool(self.sequence)
             )
-        elif has_text:
-            raise ConditionFailed("this version knows no text")
         else:
             runs = groupby(self.readings, key=lambda one: one.key)
             operation = write_readings([_columns(list(run)) for _, run in runs])
@@ -80,9 +76,9 @@ def _columns(run: list[Reading]) -> command_pb2.SeriesColumns:
     return encode_columns(first.sensor, first.metric, times, values, value_type=value_type)
 
 
-def draw_write(rng: random.Random, identity: int, now_ns: int, *, with_text: bool) -> Write:
+def draw_write(rng: random.Random, identity: int, now_ns: int) -> Write:
     """Draw a write. Its times are new, late or repeated."""
-    pool = NUMBERS + TEXTS if with_text else NUMBERS
+    pool = NUMBERS + TEXTS
     first = now_ns if rng.random() < 0.8 else rng.randint(0, 50)
     is_orderly = rng.random() < 0.7
     readings = [

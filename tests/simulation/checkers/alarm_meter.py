@@ -51,12 +51,11 @@ class MeterReference:
 
         self._settled = Settled()
         self._arrived_ns = 0
-        self.counts_as_readers = False
 
     def add(self, readings: Sequence[Reading], horizon: int, elapsed_ns: int) -> None:
         if self._readings and self._readings[-1][0] > horizon:
             self._readings, self._settled = [], Settled()
-        for time, value in sorted(readings, key=lambda one: one[0]) if self.counts_as_readers else readings:
+        for time, value in sorted(readings, key=lambda one: one[0]):
             if not self._readings or time > self._readings[-1][0]:
                 self._readings.append((time, value))
                 self._arrived_ns = elapsed_ns
@@ -110,9 +109,7 @@ class MeterReference:
         later = [*(value for _, value in totals[2:]), following]
         for ((before_ns, total), (time, value)), next_value in zip(pairwise(totals), later, strict=False):
             rise = value if _is_restart(total, value) else max(value - total, 0)
-            if not self.counts_as_readers:
-                amounts.append(Amount(time, time, rise * min(self._within_ns / (time - before_ns), 1)))
-            elif not next_value < value < total:
+            if not next_value < value < total:
                 amounts.append(Amount(before_ns if time - before_ns > HOUR_NS else time, time, rise))
         return settled._replace(
             amounts=[one for one in amounts if one.time > totals[-1][0] - self._within_ns]

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.roll_ups import ROLL_UP_DELAY_NS
 from appliance.state.alarms.instances import end_after_ns
@@ -99,7 +98,6 @@ class AlarmReference:
 
         self._meter = MeterReference(COUNT.within_ns)
         self.unix_ns = 0
-        self._level = features.FIRST
         self._number = Newest()
         self._text = Newest()
         self._newest_window = 0
@@ -160,11 +158,6 @@ class AlarmReference:
                     self._count([(self._number.time, self._number.value)], self._horizon(unix_ns))
             case "delete_alarm":
                 del self.watched[operation.delete_alarm.name]
-            case "raise_feature_level":
-                before = self._level
-                self._level = max(before, operation.raise_feature_level.level)
-                if before < features.V0_2:
-                    self._number.time = self._number.time_within(self._horizon(unix_ns))
             case "report_node" if not operation.report_node.problem.kind.startswith(TOLD):
                 report = operation.report_node
                 problem = report.problem.node, report.problem.kind
@@ -175,7 +168,7 @@ class AlarmReference:
                 for turn in operation.turn_alarms.turns:
                     self._turn(turn)
             case "write" if readings:
-                # This operation of older levels is judged once, after all its readings.
+                # A write by name is judged once, after all its readings.
                 self._write(readings, self._horizon(unix_ns), is_counted=False)
             case _:
                 self._count(readings, self._horizon(unix_ns))
@@ -194,7 +187,7 @@ class AlarmReference:
                     self._judge(SHAKING, time, mean, is_bad=mean > SHAKING.limit)
 
     def _horizon(self, unix_ns: int) -> int:
-        is_known = self._level >= features.V0_2 and unix_ns >= CLOCK_EARLIEST_UNIX_NANO
+        is_known = unix_ns >= CLOCK_EARLIEST_UNIX_NANO
         return unix_ns + FUTURE_NS if is_known else 1 << 63
 
     def _count(self, readings: Sequence[tuple[int, Value]], horizon: int) -> None:
@@ -203,15 +196,11 @@ class AlarmReference:
             (time, float(value)) for time, value in readings if time <= horizon and not isinstance(value, str)
         ]
         if numbers and COUNT.name in self.watched:
-            self._meter.counts_as_readers = self._level >= features.V0_4
-            has_own_times = self._level >= features.V0_7
-            for time, count in self._meter.backlog(numbers, horizon) if has_own_times else ():
+            for time, count in self._meter.backlog(numbers, horizon):
                 self._judge(COUNT, time, count, is_bad=count > COUNT.limit)
             self._meter.add(numbers, horizon, self.elapsed_ns)
             count = self._meter.count(self.elapsed_ns)
-            self._judge(
-                COUNT, self._meter.newest_time if has_own_times else 0, count, is_bad=count > COUNT.limit
-            )
+            self._judge(COUNT, self._meter.newest_time, count, is_bad=count > COUNT.limit)
 
     def _write(self, readings: Sequence[tuple[int, Value]], horizon: int, *, is_counted: bool = True) -> None:
         """Take readings of one type, and judge the newest."""
@@ -234,17 +223,17 @@ class AlarmReference:
         if not is_counted:
             self._count([(own.time, own.value)], horizon)
         quiet = self.watched.get(QUIET.name)
-        if quiet and (newest > before or self._level < features.V0_2):
+        if quiet and newest > before:
             quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
         if newest > max(before, other.time_within(horizon)):
             self._judge(GONE, own.time, own.value, is_bad=False)
-        if is_counted and before and self._level >= features.V0_6:
+        if is_counted and before:
             self._add_hot_time(max(newest - before, 0), own.value, value_before)
         for rule in (HOT, NAG, SIESTA, SPIKE):
             self._judge(rule, own.time, own.value, is_bad=own.value > rule.limit)
 
     def _note_arrival(self) -> None:
-        if self._level >= features.V0_7 and self._arrived_ns != self.elapsed_ns:
+        if self._arrived_ns != self.elapsed_ns:
             self._credit_ns = 0 if self._arrived_ns is None else self.elapsed_ns - self._arrived_ns
             self._arrived_ns = self.elapsed_ns
 
@@ -252,7 +241,7 @@ class AlarmReference:
         hot = self.watched.get(HOT.name)
         if hot is None or hot.is_firing or not hot.is_bad:
             return
-        free_ns = HOT.for_ns // (2 if self._level >= features.V0_7 else 4) if value > HOT.limit else 0
+        free_ns = HOT.for_ns // 2 if value > HOT.limit else 0
         self._hot_for_ns += min(interval_ns, max(free_ns, self._credit_ns))
         self._credit_ns = max(self._credit_ns - interval_ns, 0)
         if self._hot_for_ns >= HOT.for_ns:
@@ -268,12 +257,12 @@ class AlarmReference:
         watched.since_ns, watched.is_bad = self.elapsed_ns, is_bad
         good_from = self._changed_times.get(rule.name)
         was_over = good_from and time - good_from >= end_after_ns(rule)
-        if is_bad and watched.is_firing and was_over and self._level >= features.V0_7:
+        if is_bad and watched.is_firing and was_over:
             self._ended.add(rule.name)
-        self._changed_times[rule.name] = time if self._level >= features.V0_6 else 0
+        self._changed_times[rule.name] = time
         if rule is HOT:
             self._hot_for_ns = 0
-        if is_bad and not watched.is_firing and not rule.for_ns and self._level >= features.V0_2:
+        if is_bad and not watched.is_firing and not rule.for_ns:
             watched.is_firing = True
             self._note_turn(rule, is_firing=True)
             self._events.append(Event(rule.name, True, value))

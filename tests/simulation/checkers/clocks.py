@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from appliance import features
 from appliance.limits import CLOCK_AGREEMENT_NS, CLOCK_EARLIEST_UNIX_NANO
 from appliance.replication.clocks.cluster_clock import SAMPLE_AGE_MAX_NS
 from appliance.state import Applied
@@ -33,9 +32,6 @@ class ClockChecker(Checker):
         self._excused: set[int] = set()
         """The terms whose leader was such a process."""
 
-        self._undated: set[int] = set()
-        """The terms whose leader had trimmed the newest command, at a feature level whose checkpoints hold no time."""
-
         self.counts: Counter[str] = Counter()
 
     def sending(self, process: Process, member: int, frame: peer_pb2.Frame) -> None:
@@ -53,8 +49,6 @@ class ClockChecker(Checker):
             return
         if process in self._informed:
             self._excused.add(core.engine.term)
-        if core.state.feature_level < features.V0_3 and core.log.anchor.index >= self._index > 0:
-            self._undated.add(core.engine.term)
 
     def _look(self) -> None:
         running = {machine.process for machine in self._machines if machine.process is not None}
@@ -71,7 +65,6 @@ class ClockChecker(Checker):
         self.counts["checked_stamps"] += not may_go_back and self._time_ns > 0
         if (behind_ns := self._time_ns - time_ns) > 0:
             is_excused = Reason.TIME_SERVER.excuses(may_go_back, self.counts)
-            is_excused |= Reason.BEFORE_STORED_TIME.excuses(applied.term in self._undated, self.counts)
             require(is_excused, "stamps_go_on", f"entry {applied.index} goes back by {behind_ns:,} ns")
         if time_ns >= CLOCK_EARLIEST_UNIX_NANO:
             self._time_ns = time_ns

@@ -13,7 +13,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from appliance import features
 from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.state.broker import records
 from appliance.times.hangs import AFTER_HANG_NS
@@ -65,7 +64,6 @@ class _Fate(Struct):
     arrived_ns: int
     """The true time at which the message reached the node. It may then have waited in a hang, or in a full broker."""
 
-    has_spools: bool
     index: int = 0
     """The first entry that has its reading."""
 
@@ -124,7 +122,6 @@ class DeviceOrder:
             error_ns,
             # Input of a hang may have arrived as early as it was dated.
             arrived_ns=time_ns - error_ns if process.was_paused_within(AFTER_HANG_NS) else arrival.true_ns,
-            has_spools=core.state.feature_level >= features.V0_3,
             is_dropped=committer.is_full and sent.qos == 0,
         )
 
@@ -182,7 +179,7 @@ class DeviceOrder:
         return latest is None or self._sent[latest].rank < self._sent[retained].rank
 
     def _check_older_reading(self, last: Sent, found: Sent) -> None:
-        if self._is_before_spools(last, found) or self._has_wrong_time(found, last):
+        if self._has_wrong_time(found, last):
             return
         own, other = self._fates[last.number], self._fates[found.number]
         # A spool's reading, which the other node did not know, may be later by its clock's lead, however small.
@@ -201,7 +198,7 @@ class DeviceOrder:
         is_excused = Reason.UNACKNOWLEDGED.excuses(
             is_replaced or self._is_merged_early(last, found), self._counts
         )
-        if not (is_excused or self._is_before_spools(last, found)):
+        if not is_excused:
             self._require_unknown_order(last, found, "broker_retained")
 
     def _is_merged_early(self, last: Sent, found: Sent) -> bool:
@@ -212,10 +209,6 @@ class DeviceOrder:
         own, other = self._fates[last.number], self._fates.get(found.number)
         is_owed = found.qos > 0 and other is not None and other.machine is own.machine and other.is_committed
         return is_owed and not (own.is_committed or own.is_acknowledged)
-
-    def _is_before_spools(self, *messages: Sent) -> bool:
-        fates = [self._fates[sent.number] for sent in messages if sent.number in self._fates]
-        return Reason.BEFORE_SPOOLS.excuses(not all(fate.has_spools for fate in fates), self._counts)
 
     def _has_wrong_time(self, older: Sent, later: Sent) -> bool:
         """Return whether a wrong clock has dated one of two messages, so that their times are out of order."""

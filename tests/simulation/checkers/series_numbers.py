@@ -39,7 +39,7 @@ class SeriesNumbers:
         match operation.WhichOneof("kind"):
             case "write":
                 return self._write(batch_of(operation.write))
-            case "write_one" | "write_listed":
+            case "write_one":
                 return self._write(batch_by_ref(operation))
             case "write_batch":
                 return self._write(decode_batch(operation.write_batch).batch)

@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from appliance import features
 from appliance.errors import NotApplied
 from appliance.limits import SPOOL_BYTES_MAX
 from appliance.state.settings.operations import set_address, set_broker
@@ -77,13 +76,12 @@ class Home(Checker):
     def _turn_on(self) -> None:
         """Ask any node for the settings that it lacks, until one has them."""
         process = self._rng.choice(self._machines).process
-        if process is not None and process.core.state.feature_level >= features.V0_2:
+        if process is not None:
             state = process.core.state
-            has_spools = state.feature_level >= features.V0_3
-            wanted = BrokerSwitches(is_on=True, acknowledges_alone=self.acknowledges_alone and has_spools)
+            wanted = BrokerSwitches(is_on=True, acknowledges_alone=self.acknowledges_alone)
             if state.settings.broker != wanted:
                 process.call(partial(self._submit_settings, process, wanted))
-            elif has_spools:
+            else:
                 return
         self._schedule.after(100 * MILLISECOND_NS, self._turn_on)
 
@@ -100,9 +98,6 @@ class Home(Checker):
         for publisher in self._publishers:
             publisher.is_stopped = publisher.is_steady = True
         self._run_for(3 * SECOND_NS)
-        if self._is_level_held():
-            self._checker.counts["never_on"] += 1
-            return
         is_done = self._run_until(
             lambda: (
                 all(each.is_served and not each.is_busy for each in self._publishers) and self._is_stored()
@@ -130,12 +125,6 @@ class Home(Checker):
         )
         self._checker.check_end(self._newcomer.name)
         require(self._run_until(self._is_empty), "broker_progress", "the queues do not become empty")
-
-    def _is_level_held(self) -> bool:
-        """Return whether a member that was lost during an upgrade keeps the cluster below the broker's level."""
-        levels = [machine.process.core.state.feature_level for machine in self._machines if machine.process]
-        is_one_lost = any(machine.is_shut_out or machine.is_gone for machine in self._machines)
-        return is_one_lost and max(levels, default=features.V0_2) < features.V0_2
 
     def _is_stored(self) -> bool:
         """Return whether one node serves, is named, and nothing is left to store or merge."""
