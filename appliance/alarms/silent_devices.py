@@ -88,7 +88,7 @@ class SilentDevices:
     ) -> list[AlarmInstance]:
         """Return the firing instances whose device has since sent under another sensor, and is not silent again.
 
-        An announcement that says `online` is among them: its device is back, or it fired before features.V0_3.
+        An announcement that says `online` is among them, since its device is back.
         """
         found: list[AlarmInstance] = []
         for group, own in self._by_device(state, firing):

@@ -191,7 +191,7 @@ def status_message(status: NodeStatus) -> cluster_pb2.GetStatusResponse:
             cluster_pb2.Problem(
                 code=problem.code, severity=problem.severity.value, text=problem.text, node=problem.node
             )
-            for problem in status.problems or ()
+            for problem in status.problems
         ],
         wired_sensors=[cluster_pb2.WiredSensor(**asdict(sensor)) for sensor in status.wired_sensors],
         **{name: getattr(status, name) for name in _STATUS_SCALARS},

@@ -158,7 +158,7 @@ async def plan_replacement(node: AnyNode, ids: tuple[str, str], wanted: Replacem
     taken = set(successors.values())
     message.unpaired.extend(_series_message(member) for member in news if member.names not in taken)
     message.warnings.extend(plan.warnings)
-    # Earlier commands show only the notes.
+    # The command and the dashboard show only the notes.
     message.notes.extend([*plan.notes, *message.warnings])
     return PlannedReplacement(record, message)
 

@@ -166,12 +166,10 @@ class Engine:
     def match_index(self, member: MemberId) -> int:
         return self._core.match_index(member)
 
-    def delay_of(self, follower: MemberId) -> int | None:
-        """Return the nanoseconds by which a follower says that it delays work. None for versions before 0.8.0."""
-        progress = self._replica.followers[follower]
-        has_answered = progress.commit_index is not None
-        delay_ms = progress.delay_ms if has_answered else UNFIT_MS
-        return None if delay_ms is None else delay_ms * MILLISECOND_NS
+    def delay_of(self, follower: MemberId) -> int:
+        """Return the nanoseconds by which a follower says that it delays work. It is unfit until it has answered."""
+        delay_ms = self._replica.followers[follower].delay_ms
+        return (UNFIT_MS if delay_ms is None else delay_ms) * MILLISECOND_NS
 
     def is_connected(self, member: MemberId) -> bool:
         return member in self._replica.connected

@@ -62,7 +62,7 @@ class Progress(Struct):
     """Whether its last ack on the present link said that clients watch for changes."""
 
     delay_ms: int | None = None
-    """How long it delays work, by its last answer on the present link. Versions before 0.8.0 do not say."""
+    """How long it delays work, by its last answer on the present link."""
 
     echoed_round: int = 0
     """The latest ReadIndex round that it has echoed in this term, on either lane."""
@@ -82,7 +82,7 @@ class Progress(Struct):
     def note_live_answer(self, answer: peer_pb2.AppendEntriesReply | peer_pb2.HeartbeatReply) -> None:
         self.commit_index = answer.commit_index
         self.live_echoed_round = max(answer.round, self.live_echoed_round)
-        self.delay_ms = answer.delay_ms if answer.HasField("delay_ms") else None
+        self.delay_ms = answer.delay_ms
 
     def forget_link(self) -> None:
         """Forget what the follower has said of itself, since it may restart before the next link."""

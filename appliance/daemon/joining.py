@@ -80,7 +80,7 @@ class Intent(Struct, frozen=True):
     """The members that can admit it again, as (member id, name, peer address)."""
 
     name: str = ""
-    """The name of the member that this node becomes. Empty for the configured name, as older versions wrote it."""
+    """The name of the member that this node becomes. Empty for the configured name."""
 
     carries_wired: bool = False
     """Whether the readings of wired sensors go with the node into its new cluster."""
@@ -153,12 +153,7 @@ def write_intent(data: Path, intent: Intent) -> None:
     """Write the intent to disk atomically."""
     folder = data / SECURITY_DIRECTORY
     make_directory(folder)
-    fields = asdict(intent)
-    # Older versions refuse fields that they do not know, so these are written only if they are set.
-    for newer in ("name", "carries_wired", "keeps_data", "is_moved", "stays_out", "displaced"):
-        if not fields[newer]:
-            del fields[newer]
-    write_file(folder / JOIN_FILE, json.dumps(fields, sort_keys=True).encode())
+    write_file(folder / JOIN_FILE, json.dumps(asdict(intent), sort_keys=True).encode())
 
 
 def forget_intent(data: Path) -> None:
@@ -285,7 +280,7 @@ class Joiner:
 def _stored_authority(intent: Intent) -> Authority | None:
     """Return the first certificate in the intent, or None if there is none.
 
-    Check it before use: 0.5.0 and older stored the whole text that a node had sent, of which they had hashed a part.
+    Check it before use: a stored intent may hold the whole text that a node had sent, of which only a part was hashed.
     """
     try:
         return Authority.parse(intent.authority_pem.encode())

@@ -237,11 +237,6 @@ class MovedBoard:
                 return f"it waits for you (cluster.rebuild_after is 0): {by_hand(config.node.name)}"
             case Step.LED:
                 return f"its peers rebuild it by themselves, after {delay_s:g} s without its original"
-            case Step.OLDER_VERSION:
-                return (
-                    f"the older version on {names} cannot take it back. Upgrade there, or, if the others have a "
-                    f"majority: {by_hand(config.node.name)}"
-                )
             case Step.REBUILD:
                 return self.advice
         return _ADVICE[verdict.step].format(

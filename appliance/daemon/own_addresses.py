@@ -58,8 +58,8 @@ def move_advertised(config: Config, keyring: Keyring, addresses: OwnAddresses) -
 async def is_advertised_dead(config: Config, keyring: Keyring, addresses: OwnAddresses) -> bool:
     """Return whether the advertised address is a private one that the machine lacks, and a connection to it fails.
 
-    Older versions did not record whether the machine ever had the address, so only a probe tells a lost one from a
-    forwarded one. A public address is not probed, as its router may refuse a connection from inside.
+    Without a record of whether the machine ever had the address, only a probe tells a lost one from a forwarded one.
+    A public address is not probed, as its router may refuse a connection from inside.
     """
     foreign = _foreign_address(config, keyring, addresses)
     if foreign is None or not foreign.is_private or keyring.has_address_record:

@@ -136,7 +136,6 @@ class NodeStatus(Struct, frozen=True):
     durable_index: int = 0
     peers: tuple[PeerStatus, ...] = ()
     member_states: tuple[MemberState, ...] = ()
-    """Empty from a node before 0.8.0."""
 
     cluster_id: str = ""
     member_id: str = ""
@@ -156,9 +155,7 @@ class NodeStatus(Struct, frozen=True):
     alarms: tuple[str, ...] = ()
     """The texts of `problems`."""
 
-    problems: tuple[Problem, ...] | None = None
-    """None from a node of an earlier version, which sends only `alarms`."""
-
+    problems: tuple[Problem, ...] = ()
     has_quorum: bool = False
     key_count: int = 0
     text_series_count: int = 0

@@ -220,22 +220,20 @@ async def test_a_problem_that_is_not_listed_shows_a_limited_token_only_its_code(
     of_peer = {"name": "node-2", "role": "follower", "alarms": list(own.alarms)}
 
     async def ask_peers(*_: object) -> dict[str, Any]:
-        return {"node-2": of_peer | {"problems": list(map(asdict, problems))}, "node-1": of_peer}
+        return {"node-2": of_peer | {"problems": list(map(asdict, problems))}}
 
     access = Access(lambda: node.state.access, FakeClock(), is_token_required=True)
     async with serving(node, access=access, ask_peers=ask_peers) as api:
         with patch.object(node, "status", return_value=own):
             alone = await api.using(token).call(GET_STATUS)
             whole = await api.using(token).call(GET_STATUS, asks_peers=True)
-    without_codes, peer = whole.peer_statuses
+    (peer,) = whole.peer_statuses
     for status in (alone, whole, peer):
         assert status.alarms[0] == "no majority"
         assert status.alarms[1].startswith("cellar/safe" if sees_names else "added_tomorrow: ")
         assert [one.text for one in status.problems] == status.alarms
         assert [one.code for one in status.problems] == ["no_majority", "added_tomorrow"]
         assert [one.severity for one in status.problems] == ["outage", "warning"]
-    assert [one.code for one in without_codes.problems] == ["", ""]
-    assert ("no majority" in without_codes.alarms) is sees_names
     assert ("cellar" in str(whole)) is sees_names
 
 

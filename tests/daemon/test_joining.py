@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import random
 from pathlib import Path
 
@@ -35,13 +36,16 @@ JOINING = replace(INTENT, invite=INVITE, old_member_id=0, cluster_id=0, peers=[]
 
 
 def test_an_intent_has_golden_bytes_and_is_read_back(tmp_path: Path) -> None:
-    """A node may be upgraded between two steps, so the format must not change."""
-    write_intent(tmp_path, INTENT)
-    assert (tmp_path / "security" / "JOIN").read_text() == (
+    """A node may be upgraded between two steps, so fields keep their names, and any added one has a default."""
+    stored = (
         '{"advertised_host": "pi-2.local", "answer": "", "authority_pem": "", "cluster_id": 9, "host": "pi-1.local", '
         '"invite": "rbi1_invite", "key_pem": "key", "member_id": 7, "old_member_id": 5, '
         '"peers": [[6, "pi-1", "pi-1.local:7441"]], "port": 7440, "request_der": "request"}'
     )
+    write_intent(tmp_path, INTENT)
+    path = tmp_path / "security" / "JOIN"
+    assert json.loads(path.read_text()).items() >= json.loads(stored).items()
+    path.write_text(stored)
     found = read_intent(tmp_path)
     assert found is not None
     assert [tuple(peer) for peer in found.peers] == list(INTENT.peers)

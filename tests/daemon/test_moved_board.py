@@ -95,7 +95,6 @@ def test_a_card_that_waits_long_tells_its_targets_once_what_to_type(
         ({1: Answer.NODE_STATE_MOVED, 3: Answer.NODE_STATE_MOVED}, False),
         ({3: Answer.NODE_STATE_RUNNING}, False),
         ({2: Answer.NODE_STATE_RUNNING}, False),
-        ({3: Answer.NODE_STATE_UNSPECIFIED}, False),
     ],
     ids=[
         "alone",
@@ -104,7 +103,6 @@ def test_a_card_that_waits_long_tells_its_targets_once_what_to_type(
         "second",
         "a member runs",
         "its original runs",
-        "an older version",
     ],
 )
 def test_the_first_card_has_the_clusters_name_while_no_member_runs(
@@ -158,12 +156,3 @@ def test_a_card_that_stays_out_corrects_the_advice_that_its_targets_got(
     monkeypatch.setattr(notification_queue, "NEXT_AFTER_NS", 0)
     _, notes = wait_in_board(tmp_path, monkeypatch, [], meet_original)
     assert ["it stays out" in note for note in notes] == [False, True] * count
-
-
-def test_an_older_node_at_a_stale_address_does_not_silence_the_leader(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    leading = Answer(member_id=3, node_state=Answer.NODE_STATE_LEADING)
-    leading.members.add(member_id=3, name="pi-3", number=3, peer_address="127.0.0.1:3")
-    board, _ = wait_in_board(tmp_path, monkeypatch, [Answer(member_id=3), leading])
-    assert board.advice.startswith("its peers rebuild it by themselves")

@@ -168,7 +168,6 @@ def test_a_restore_over_a_member_supersedes_its_cluster(cluster: Cluster, tmp_pa
 
 
 async def test_a_member_that_does_not_say_that_it_serves_adds_no_name(tmp_path: Path, monkeypatch) -> None:
-    """No node before version 0.6 says so. It can still give a member's place away."""
     members = tuple(Member(MemberId(one), f"n{one}", one, f"127.0.0.1:{one}", True) for one in (1, 2))
     answer = FounderResponse("n1", MemberId(1), (), cluster_id=ClusterId(7), members=members)
     monkeypatch.setattr(by_secret, "ask_founder", AsyncMock(return_value=answer))
@@ -183,7 +182,7 @@ async def test_a_member_that_does_not_say_that_it_serves_adds_no_name(tmp_path: 
         return await by_secret.cluster_at(config, "127.0.0.1", 1)
 
     assert await ask_as("n2") == answer
-    with pytest.raises(ConditionFailed, match="only by an invite: nothing was changed"):
+    with pytest.raises(ConditionFailed, match="does not serve now: nothing was changed"):
         await ask_as("n3")
 
 

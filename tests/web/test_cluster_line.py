@@ -122,13 +122,6 @@ def test_a_dead_node_is_one_problem_however_many_report_it(tmp_path: Path) -> No
     ]
 
 
-def test_a_page_that_has_moved_to_a_node_without_member_states_names_the_dead_node(tmp_path: Path) -> None:
-    """During an upgrade, the page's address can move to a node of 0.7.0."""
-    old = {"member_states": None}
-    assert shown(tmp_path, ALL, a=old) == ("All 3 nodes work.", [])
-    assert shown(tmp_path, B_DEAD, a=old) == shown(tmp_path, B_DEAD)
-
-
 def test_a_node_that_catches_up_is_not_unreachable_for_lack_of_its_status(tmp_path: Path) -> None:
     own = {"member_states": [{"name": "b", "state": "catching_up"}], **has(ABSENT)}
     line, problems = shown(
@@ -141,11 +134,6 @@ def test_a_node_that_catches_up_is_not_unreachable_for_lack_of_its_status(tmp_pa
     ]
 
 
-def test_an_unreachable_node_is_not_catching_up_whatever_an_old_leader_says(tmp_path: Path) -> None:
-    (problem,) = shown(tmp_path, B_DEAD, c=has(Problem("catching_up", "0%", node="b")))[1]
-    assert problem == "b is unreachable, but the others are a majority, and writes go on."
-
-
 def test_reports_with_one_sentence_are_one_problem_and_names_stay_text(tmp_path: Path) -> None:
     def blind(node: str, text: str) -> dict[str, Any]:
         return has(Problem("alarm_matches_nothing", text, node=node, subject="$& NODES"))
@@ -153,12 +141,6 @@ def test_reports_with_one_sentence_are_one_problem_and_names_stay_text(tmp_path:
     assert shown(tmp_path, ALL, a=blind("a", "one"), c=blind("c", "two"))[1] == [
         "The alarm $& NODES matches no series. | a: one | c: two"
     ]
-
-
-def test_a_sentence_of_an_earlier_version_is_shown_and_may_stop_writes(tmp_path: Path) -> None:
-    line, problems = shown(tmp_path, B_DEAD, c={"problems": None, "alarms": ["something"]})
-    assert line == "b has been silent since 0:10. 2 problems: c: something …"
-    assert problems == ["c: something", "b is unreachable."]
 
 
 def test_the_line_does_not_speak_for_a_leader_that_is_not_heard(tmp_path: Path) -> None:

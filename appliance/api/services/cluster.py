@@ -76,9 +76,6 @@ def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusRespo
         message = json_format.ParseDict(named, cluster_pb2.GetStatusResponse(), ignore_unknown_fields=True)
     except json_format.ParseError:
         return None
-    if not message.problems:
-        # An earlier version sends only the texts.
-        message.problems.extend(cluster_pb2.Problem(text=text) for text in message.alarms)
     hide_unreadable(message, present_caller())
     return message
 

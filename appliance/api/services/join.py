@@ -22,7 +22,7 @@ REQUEST_BYTES_MAX: Final = 4_096
 class Applicant(Struct, frozen=True):
     """The machine that asks to join, and its proof. request_der: its certificate request.
 
-    feature_level: the highest that it knows, or 0 if its version reports none.
+    feature_level: the highest that it knows.
     """
 
     member_id: MemberId

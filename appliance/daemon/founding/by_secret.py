@@ -33,11 +33,11 @@ from appliance.security.proof import key_of_request, make_request
 from appliance.storage.directory import has_left_cluster
 from appliance.storage.identity import Identity, stored_identity
 from appliance.tools.calls.joining import peer_address_of
-from appliance.util.addresses import DEFAULT_PORTS, join_address, read_address
+from appliance.util.addresses import DEFAULT_PORTS, join_address
 from raftberry.internal.v1 import peer_pb2
 from raftberry_grpc.authority import WrongAuthority
 
-_NO_LEADER: Final = "that cluster has no leader, or one before version 0.6, which needs an invite"
+_NO_LEADER: Final = "that cluster has no leader"
 
 
 async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
@@ -48,12 +48,11 @@ async def cluster_at(config: Config, host: str, port: int) -> FounderResponse:
         cluster = await _ask_member(address, _blank_credentials(authority, MemberId(0), config.node.name))
     except RaftberryError as error:
         raise ConditionFailed(f"{error}: nothing was changed") from error
-    # A leader before version 0.6 gives no verdict on a new name, and this node would store nothing while it waits.
+    # This node would store nothing while it waits for a verdict on its name.
     is_new = all(member.name != config.new_name for member in cluster.members)
     if is_new and not cluster.is_serving:
         raise ConditionFailed(
-            f"{cluster.name} does not serve now, or runs a version before 0.6, which adds a member only by an invite: "
-            "nothing was changed; name another member, or upgrade all members first"
+            f"{cluster.name} does not serve now: nothing was changed; try again, or name another member"
         )
     return cluster
 
@@ -106,9 +105,7 @@ class SecretJoiner(Joiner):
         if self._server is None:
             config = self._config.listening(self._intent.advertised_host)
             desk = FoundingDesk(config.node.name, self._member_id, sorted(config.founders))
-            # A leader before version 0.6 looks for the host that it calls in the certificate.
-            host, _ = read_address(config.advertised_peer_address)
-            credentials = _blank_credentials(authority, self._member_id, config.node.name, host)
+            credentials = _blank_credentials(authority, self._member_id, config.node.name)
             server = PeerServer(config.peer.address, desk.answer, credentials=credentials)
             await server.start()
             self._server = server
@@ -174,11 +171,11 @@ def _authority(config: Config) -> Authority:
     return authority
 
 
-def _blank_credentials(authority: Authority, member_id: MemberId, name: str, *hosts: str) -> PeerCredentials:
+def _blank_credentials(authority: Authority, member_id: MemberId, name: str) -> PeerCredentials:
     """Return credentials for the cluster id 0, which are kept only in memory."""
     key_pem, request_der = make_request()
     certificate = authority.issue(
-        key_of_request(request_der), cluster_id=ClusterId(0), member_id=member_id, name=name, hosts=hosts
+        key_of_request(request_der), cluster_id=ClusterId(0), member_id=member_id, name=name, hosts=()
     )
     material = TlsMaterial(
         authority_pem=authority.pem, chain_pem=pem_of(certificate) + authority.pem, key_pem=key_pem
@@ -199,7 +196,9 @@ async def _peer_address(config: Config, authority: Authority, host: str, port: i
     except WrongAuthority as error:
         raise ConditionFailed(f"{endpoint} has another secret than this node, or a CA of its own") from error
     if not address:
-        raise ConditionFailed(f"{endpoint} runs a version before 0.6, which needs an invite")
+        raise ConditionFailed(
+            f"{endpoint} names no peer address, so its version is too old: upgrade through 0.8.0"
+        )
     return address
 
 

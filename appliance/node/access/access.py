@@ -187,7 +187,6 @@ class TokenCaller:
         return self._key_read
 
     def _denied(self, what: str, option: str, globs: Sequence[str], wanted: str) -> PermissionDenied:
-        # The clients of 0.5.0 read the scopes from this sentence, so it stays as it is up to the first backtick.
         has = " ".join(f"{option} {glob!r}" for glob in globs) or f"no {option}"
         return PermissionDenied(
             f"token {self.name} may not {what}: it has {has}; "

@@ -26,7 +26,7 @@ class ClientAddresses:
     def of(self, members: Iterable[Member]) -> list[str]:
         """Return each member's address, and its port at the host of its peer address: a name outlasts a DHCP lease.
 
-        A peer that has named no port since this node started, as one of 0.6.0, most likely has the same as this node.
+        A peer that has named no port since this node started most likely has the same as this node.
         """
         own = self.own()
         found = set()

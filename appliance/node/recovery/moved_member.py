@@ -50,8 +50,6 @@ class Step(Enum):
     """A peer has a link to the original, which may be a stale one."""
     LED = auto()
     """The cluster has a leader without this member. The card waits for its rebuild."""
-    OLDER_VERSION = auto()
-    """A member's version knows no roll call."""
     DAMAGED = auto()
     """The card's own data is in doubt."""
     OUTDATED = auto()
@@ -136,12 +134,7 @@ class MovedMember:
         return list(by_address.values())
 
     def decide(self, answers: Sequence[Answer], *, asked_ns: int) -> Verdict:
-        """Return the next step, from the answers to calls that began at `asked_ns`.
-
-        An answer without a node state is from a version that knows no roll call, and may have a majority.
-        """
-        older_ids = _ids_of_older_versions(answers)
-        answers = [answer for answer in answers if _knows_roll_call(answer)]
+        """Return the next step, from the answers to calls that began at `asked_ns`."""
         self._learn_addresses(answers)
         self._close_request(answers, asked_ns)
         self._note_if_outdated(answers)
@@ -162,8 +155,6 @@ class MovedMember:
             return verdict
         if leaders:
             return Verdict(Step.LED)
-        if older_ids:
-            return Verdict(Step.OLDER_VERSION, self._called_members(older_ids))
         if may_vote and self._is_request_pursued(asked_ns):
             return Verdict(Step.REQUEST_OPEN)
         return verdict
@@ -277,17 +268,6 @@ class MovedMember:
             ),
             holding.peers.get(caller, PeerMemory()),
         )
-
-
-def _knows_roll_call(answer: Answer) -> bool:
-    return answer.node_state != NodeState.NODE_STATE_UNSPECIFIED
-
-
-def _ids_of_older_versions(answers: Sequence[Answer]) -> set[int]:
-    """Return the members at whose addresses only a version without the roll call has answered."""
-    dialled = {answer.member_id for answer in answers}
-    # An older node gives no id, and may have got the address of a member that answers elsewhere.
-    return dialled - {answer.member_id for answer in answers if _knows_roll_call(answer)}
 
 
 def _leaders_among(answers: Sequence[Answer]) -> tuple[Member, ...]:

@@ -1,7 +1,6 @@
 """Gathers the records of arrivals and of usage of all nodes, because a device may talk to any of them.
 
-Invariant: nothing is sent unless a caller asks. A peer of an earlier version takes the request for that of an open
-dashboard, and counts as silent. Loop thread only.
+Invariant: nothing is sent unless a caller asks. Loop thread only.
 """
 
 from __future__ import annotations
@@ -91,8 +90,7 @@ class ArrivalReports:
 
     async def _ask_usage(self, member: MemberId, timeout_s: float) -> NodeUsage | None:
         answer = await self._ask(member, timeout_s, wants_usage=True)
-        # A peer of 0.6.0 answers with its arrivals.
-        if answer is not None and answer.usage:
+        if answer is not None:
             with suppress(DecodeError):
                 return NodeUsage.FromString(answer.usage)
         return None

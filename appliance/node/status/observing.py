@@ -63,7 +63,7 @@ _UNREADABLE: Final = (DecodeError, UnicodeDecodeError, RecursionError)
 
 
 class ObservedStatus(NodeStatus, frozen=True, kw_only=True):
-    """A node's status as pages and peers get it. Fields that an earlier version does not send have their defaults."""
+    """A node's status as pages and peers get it. Fields that a peer does not send have their defaults."""
 
     resources: Resources
     certificates: Mapping[str, float]
@@ -170,7 +170,7 @@ class _Inquiry:
         self.is_complete = asyncio.Event()
 
     def put(self, name: str, status: bytes) -> None:
-        """Store a peer's status as raw JSON fields, without defaults: missing fields reveal an older version."""
+        """Store a peer's status as raw JSON fields, without defaults: a peer may lack the newest fields."""
         with suppress(*_UNREADABLE):
             self.statuses[name] = json.decode(status, type=dict[str, Any])
         if self._names <= self.statuses.keys():
@@ -242,8 +242,7 @@ class Observing:
         inquiry = _Inquiry(names)
         self._inquiries.add(inquiry)
         try:
-            # A peer before 0.7.0 grants a lease instead, and answers at once only to `wants_past`.
-            self._ask_peers(wants_past=True, wants_only_status=True)
+            self._ask_peers(wants_only_status=True)
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
                     await inquiry.is_complete.wait()

@@ -104,8 +104,8 @@ class Handover:
         ]
 
     def _is_quicker(self, follower: MemberId, delay_ns: int) -> bool:
-        """Compare a follower with this leader's delay. One that does not state its own counts as quick."""
-        stated_ns = self._node.engine.delay_of(follower) or 0
+        """Compare a follower with this leader's delay."""
+        stated_ns = self._node.engine.delay_of(follower)
         if stated_ns == UNFIT_MS * MILLISECOND_NS:
             return delay_ns >= HUNG_NS
         return is_far_quicker(stated_ns, than_ns=delay_ns)
@@ -140,7 +140,7 @@ class Handover:
         node = self._node
         voters = {member.name: member.member_id for member in node.members.values() if member.is_voter}
         if len(voters) == 1 and not target:
-            # Clients retry NoLeader in vain, but scripts know its exit status from 0.2.0.
+            # Clients retry NoLeader in vain, but scripts rely on its exit status.
             raise NoLeader(
                 f"{next(iter(voters))} is the only node that can lead: nothing was changed; "
                 "`sudo raftberry invite` adds another"
@@ -231,8 +231,6 @@ class Handover:
         """Rank by having caught up, by a delay that users would feel, by the length of the log, then by any delay."""
         engine = self._node.engine
         delay_ns = engine.delay_of(follower)
-        if delay_ns is None:
-            delay_ns = FELT_DELAY_NS
         is_behind = not self._has_caught_up(follower)
         return is_behind, max(delay_ns, FELT_DELAY_NS), -engine.match_index(follower), delay_ns
 

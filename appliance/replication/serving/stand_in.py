@@ -72,7 +72,7 @@ class StandIn:
     def _must_end(self, now_ns: int, view: View, named: ServingNode, epoch: int) -> bool:
         """Return whether to stop standing in, now that there is a majority: another node serves, or time is up.
 
-        The time limit is for an older version, which serves without a claim.
+        The time limit is for a serving node whose claims do not arrive.
         """
         return (
             named.epoch > epoch

@@ -4,8 +4,8 @@ Invariant: each follower has at most one transfer. The log after the checkpoint 
 limits how much). At most WINDOW chunks are unanswered; the follower answers when its committer has taken a chunk.
 
 A transfer outlasts a lost link. After one, and after a silence, an empty chunk probes the follower, which names the
-offset that it lacks. So no chunk is sent twice because a link or a disk is slow. A follower of 0.6.0 fails a transfer
-with a gap, which then begins anew. Chunks are read in the upkeep pool. Loop thread only.
+offset that it lacks. So no chunk is sent twice because a link or a disk is slow.
+Chunks are read in the upkeep pool. Loop thread only.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ QUOTA_BYTES_MIN: Final = 8 * GIB
 """The quota on small disks. There `storage.disk_free_min` refuses writes before the quota does."""
 
 QUOTA_BYTES_MAX: Final = 48 * GIB
-"""The quota on large disks. It fits the 64 GiB that a member of 0.6.0 or earlier can store."""
+"""The quota on large disks."""
 
 
 def quota_of_disk(disk_bytes: int | None) -> int:

@@ -74,7 +74,7 @@ class WorkDelay:
         """Return whether to follow a request to take over from a leader whose store has held writes for this time.
 
         A slow store delays nothing until memory is full, which it seldom is on a follower, since the leader holds the
-        writes first. So the follower compares its transactions. Leaders of 0.7.0 rely on both refusals.
+        writes first. So the follower compares its transactions.
         """
         if self.store_ns() > self.lasting_ns:
             return False

@@ -216,7 +216,7 @@ def _health(status: NodeStatus, metrics: NodeMetrics) -> Iterator[Metric]:
         "raftberry_problems",
         "Problems that this node has now, by kind.",
         ["code", "severity"],
-        Counter((problem.code, problem.severity.value) for problem in status.problems or ()),
+        Counter((problem.code, problem.severity.value) for problem in status.problems),
     )
     yield GaugeMetricFamily("raftberry_members", "Members of the cluster.", value=len(status.peers))
     yield GaugeMetricFamily(

@@ -60,7 +60,7 @@ class StaticFile(Struct, frozen=True):
 def load_static() -> dict[str, StaticFile]:
     """Read and compress the dashboard's files, once, and return them by the path of their address.
 
-    Each is also there at its path below `static`, where an open page of 0.7.0 or earlier asks for it.
+    Each is also there at its path below `static`, where a home screen asks for the manifest and its icons.
     """
     contents = dict(_walk(files("appliance.web").joinpath("static"), ""))
     # With these links a browser asks for all modules of the first page at once, and not in one round trip per import.

@@ -137,7 +137,7 @@ async def test_a_peers_observation_is_shown_under_its_own_name_whatever_its_vers
     while observation.node == "node-1":
         observation = await first(observer)
     assert (observation.node, observation.sent_ms, observation.events) == ("node-2", 5, events)
-    assert observation.status == replace(STATUS, name="node-9", term=0, alarms=("hot",), problems=None)
+    assert observation.status == replace(STATUS, name="node-9", term=0, alarms=("hot",), problems=())
     world.observing.close()
 
 
@@ -259,7 +259,6 @@ async def test_an_inquiry_costs_each_peer_one_status(world: World, monkeypatch: 
     ((_, request),) = world.links.sent
     (answer,) = await answers_to(request, World(monkeypatch))
     assert (answer.status, answer.events) == (json.encode(STATUS), b"")
-    assert request.observe.wants_past, "only this makes a peer of 0.6.0 answer at once"
 
 
 async def test_an_inquiry_ends_no_subscription_of_a_page(

@@ -84,7 +84,6 @@ def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(ho
 def test_an_only_voter_stands_by_for_its_recovered_copy_however_long_it_has_run(
     home: Cluster, outlived: tuple[ClusterId, ...]
 ) -> None:
-    # An earlier release may have decided to go on.
     home.machines[FIRST].told.outlived.extend(outlived)
     first, copy = home.restart(FIRST).core, home.machines[COPY].core
     copy.me = replace(

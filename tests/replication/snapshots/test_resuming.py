@@ -139,25 +139,6 @@ def test_a_new_term_discards_what_has_arrived() -> None:
         assert not back.machine.core.receiver.is_receiving
 
 
-def test_a_leader_of_0_6_replaces_the_part_that_outlasted_a_lost_link() -> None:
-    """Such a leader marks no chunk as resumable, and ends its transfer when the link is lost."""
-    with returning() as back:
-        loses_beyond_reach = back.made.loses
-
-        def loses(sender: MemberId, receiver: MemberId, frame: peer_pb2.Frame) -> bool:
-            if frame.HasField("snapshot_chunk"):
-                frame.snapshot_chunk.is_resumable = False
-            return loses_beyond_reach(sender, receiver, frame)
-
-        back.made.loses = loses
-        back.connect()
-        isolate(back.made, back.machine)
-        back.leader.sender.keep(())
-        assert back.machine.core.receiver.is_receiving
-        back.finish()
-        assert back.offsets().count(0) == 2
-
-
 @pytest.mark.parametrize(("commit_bytes", "counts"), [(receiver.COMMIT_BYTES, {1}), (30_000, {4, 5})])
 def test_the_receiver_commits_in_batches_of_bounded_size(monkeypatch, commit_bytes, counts) -> None:
     add, sizes_bytes = MemoryInstaller.add, []

@@ -205,7 +205,7 @@ function factsOf(status, best) {
 function wearOf(status) {
   if (status.written_bytes_uncertain) return [["Written to disk", "known only on ext4 and XFS"]];
   const { card_written_bytes, card_counted_seconds, written_bytes_per_day, resources, uptime_seconds } = status;
-  // A node of an earlier version counts only since its start.
+  // Without a count for the card, the process's own goes back to its start.
   const [written, span_s] = card_written_bytes
     ? [card_written_bytes, card_counted_seconds]
     : [resources.written_bytes ?? NaN, uptime_seconds];

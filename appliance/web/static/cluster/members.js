@@ -18,13 +18,7 @@ export function rolesOf(live) {
  * @param {Live} live @param {string} name @returns {ObservedStatus["member_states"][number] | undefined}
  */
 export function stateOf(live, name) {
-  const own = live.statusOf(live.own);
-  if (!own || own.member_states) return own?.member_states.find((member) => member.name === name);
-  // During an upgrade, the page's address can move to a node of 0.7.0, which sends no states.
-  if (live.isSilent(name)) return { name, state: "unreachable", catch_up: null };
-  const reporter = live.statusOf(own.leader) ?? own;
-  const catch_up = reporter.peers.find((peer) => peer.name === name)?.catch_up ?? null;
-  return { name, state: catch_up ? "catching_up" : "up", catch_up };
+  return live.statusOf(live.own)?.member_states.find((member) => member.name === name);
 }
 
 /** @param {Live} live */

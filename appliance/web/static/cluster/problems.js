@@ -3,12 +3,12 @@
 import { headlineOf } from "./headlines.js";
 import { rolesOf, unreachableNames } from "./members.js";
 
-/** @import { ObservedStatus, Problem } from "#api" */
+/** @import { Problem } from "#api" */
 /** @import { Live } from "../live.js" */
 
 /**
- * A problem as one or more nodes report it. A node of an earlier version sends only its text, so it may stop writes.
- * @typedef {Partial<Problem> & { text: string, nodes: string[], reporters: string[] }} Report
+ * A problem as one or more nodes report it.
+ * @typedef {Problem & { nodes: string[], reporters: string[] }} Report
  */
 
 /**
@@ -17,13 +17,13 @@ import { rolesOf, unreachableNames } from "./members.js";
  */
 
 /** @param {Partial<Problem>} problem */
-export const mayStopWrites = (problem) => problem.stops_writes !== false;
+export const mayStopWrites = (problem) => Boolean(problem.stops_writes);
 
-// Worst first. A problem without a severity may stop writes, and "silent" is this page's own.
-const RANKS = ["outage", undefined, "silent", "critical", "warning", "hint"];
+// Worst first. "silent" is this page's own.
+const RANKS = ["outage", "silent", "critical", "warning", "hint"];
 
 /** @param {Partial<Problem>} problem */
-const rankOf = ({ code, severity }) => RANKS.indexOf(code === "silent" ? code : severity);
+const rankOf = ({ code, severity }) => RANKS.indexOf(code === "silent" ? code : (severity ?? ""));
 
 /** Return the newest status of each node that is heard. @param {Live} live */
 const heardStatuses = (live) => live.names().flatMap((name) => (!live.isSilent(name) && live.statusOf(name)) || []);
@@ -52,10 +52,8 @@ export function problemsOf(live) {
   for (const node of unreachable)
     shown.set(absenceOf(node), { code: "silent", stops_writes: false, sentence: absenceOf(node), reports: [] });
   for (const report of reported(live).sort((a, b) => rankOf(a) - rankOf(b))) {
-    const { code = "", node = "", nodes, subject = "", reporters } = report;
+    const { code, node, nodes, subject, reporters } = report;
     const isOfAbsentNode = unreachable.includes(node) && !report.stops_writes;
-    // A leader of 0.7.0 says so of a node that hangs, too.
-    if (isOfAbsentNode && code === "catching_up") continue;
     const headline = isOfAbsentNode ? absenceOf(node) : headlineOf(code, nodes, subject);
     const sentence = headline ?? `${reporters.join(", ")}: ${report.text}`;
     const problem = shown.get(sentence) ?? { ...report, sentence, reports: [] };
@@ -65,15 +63,12 @@ export function problemsOf(live) {
   return [...shown.values()].sort((a, b) => rankOf(a) - rankOf(b));
 }
 
-/** @param {ObservedStatus} status @returns {(Partial<Problem> & { text: string })[]} */
-const problemsIn = (status) => status.problems ?? status.alarms.map((text) => ({ text }));
-
 /** Return the problems that the nodes report, each text once. @param {Live} live */
 function reported(live) {
   /** @type {Map<string, Report>} */
   const merged = new Map();
   for (const status of heardStatuses(live))
-    for (const problem of problemsIn(status)) {
+    for (const problem of status.problems) {
       const key = `${problem.code} ${problem.text}`;
       const { nodes = [], reporters = [] } = merged.get(key) ?? {};
       merged.set(key, {
