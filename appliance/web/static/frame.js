@@ -112,7 +112,7 @@ export function LostNode({ route }) {
 export function NoMajority() {
   const live = useLive();
   if (live.statusOf(live.own)?.has_quorum !== false || live.isCutOff || isLocked()) return null;
-  return html`<p class="notice lost-node" role="status">
+  return html`<p class="notice no-majority" role="status">
     <strong>${live.own} has no majority.</strong>
     ${" This page shows what that node has, which may be out of date."}
   </p>`;

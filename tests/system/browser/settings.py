@@ -96,8 +96,9 @@ def keeping(tour: Tour) -> None:
 def credentials(tour: Tour) -> None:
     with tour.owner_page("#/settings", "phone") as page:
         page.get_by_role("button", name="Switch on").tap()
-        expect(page.get_by_label("Keep working with one node left")).to_be_checked()
+        expect(page.get_by_label("Keep working with one node left")).not_to_be_checked()
         tour.shoot(page, "settings-broker-on-phone")
+        page.get_by_label("Keep working with one node left").check()
         press(page, "Switch on")
         expect(part(page, "MQTT")).to_contain_text("The last node acknowledges messages alone.")
         page.get_by_role("button", name="Change what happens without a majority").tap()

@@ -47,4 +47,4 @@ export async function switchBrokerOn({ alone }) {
 
 export const AloneChoice = () =>
   html`<${Checkbox} name="alone" label="Keep working with one node left"
-    hint="Recommended. That node then acknowledges messages when they are on its own disk, and they are lost if this disk fails before the others return. Without it, Zigbee2MQTT and others stop until then." />`;
+    hint="If you tick this, the last node acknowledges messages that are on only one disk and would be lost with it; if you do not, Zigbee2MQTT and others stop until a majority is back." />`;

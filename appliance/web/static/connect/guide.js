@@ -107,7 +107,7 @@ function LoginForm({ id, program, names, onMade }) {
   const check = (/** @type {string} */ name) => program.checkName?.(name.trim());
   const filters = program.rights.publish?.join(", ");
   const topicsHint = `Only if you changed its topics. Else it gets ${filters}.`;
-  const values = { name: free, allTopics: false, alone: true };
+  const values = { name: free, allTopics: false, alone: false };
   return html`<${Form} values=${values} submit=${isMqtt ? "Make the user" : "Make the token"} onSubmit=${make}>
     <p>${purpose}</p>
     ${program.filter && html`<p class="hint">If it sends to a broker already, you can ${link} and change nothing.</p>`}

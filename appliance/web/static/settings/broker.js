@@ -33,7 +33,7 @@ function aloneRow(alone) {
 function brokerRow({ settings, node }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
-      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true)}>Switch on<//>
+      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", false)}>Switch on<//>
     <//>`;
   const text = "All its devices lose their connection. Users and retained messages stay.";
   const onConfirm = () => call("MqttService/SetBroker", { settings: { on: false } });
