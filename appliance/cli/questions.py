@@ -46,8 +46,10 @@ def confirm_at_terminal(question: str, *, yes: bool) -> None:
         confirm(question)
 
 
-def read_piped_line() -> str:
-    """Read the first line of stdin, such as a URL with a password."""
+def ask_secret_url() -> str:
+    """Prompt for a URL without echo, or read the first line of stdin if that is no terminal."""
+    if sys.stdin is None or sys.stdin.isatty():
+        return os.fsdecode(ask_password("URL")).strip()
     return os.fsdecode(first_line(sys.stdin.buffer, URL_BYTES_MAX)).strip()
 
 

@@ -14,7 +14,7 @@ from appliance.cli.common import DurationType, given, note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_change, emit_one, set_result
-from appliance.cli.questions import read_piped_line
+from appliance.cli.questions import ask_secret_url, is_at_terminal
 from appliance.cli.resets import Options, duration_option, read_earlier, warn_of_resets
 from appliance.cli.warnings import warn_of
 from appliance.errors import PermissionDenied
@@ -42,7 +42,7 @@ def target() -> None:
     """Manage the targets to which alarms send their notifications.
 
     \b
-    Example: sudo raftberry alarm target set phone https://ntfy.sh/TOPIC
+    Example: sudo raftberry alarm target set phone
     """
 
 
@@ -76,19 +76,20 @@ def set_target(
 ) -> None:
     """Add a target, or replace the one of that name. Its URL is a secret, so lists show only the host.
 
-    With - as the URL, the command reads it from standard input, which keeps it out of the shell's history. Without a
-    URL, the target keeps its own and its kind, and the other options are replaced.
+    The command asks for the URL of a new target, such as https://ntfy.sh/TOPIC, because sudo logs its command line.
+    With - as the URL, it asks for another one, or reads it from a pipe. Without a URL, a target that exists keeps its
+    own and its kind, and the other options are replaced.
 
     \b
     Examples:
-      sudo raftberry alarm target set phone https://ntfy.sh/TOPIC
-      sudo raftberry alarm target set mail 'smtps://USER:PASSWORD@HOST?to=ADDRESS'
-      sudo raftberry alarm target set chat 'https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT'
-      sudo raftberry alarm target set home http://homeassistant.local:8123/api/webhook/ID
+      sudo raftberry alarm target set phone
+      sudo raftberry alarm target set mail - < mail-url.txt
       sudo raftberry alarm target set broker mqtt:home/alarms
     """
-    if url == "-":
-        url = _read_url()
+    listed = read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
+    earlier = next((one for one in listed.targets if one.name == name), alarm_pb2.AlarmTargetState())
+    if url == "-" or (url is None and not earlier.name and is_at_terminal()):
+        url = ask_secret_url()
     if url is not None and not url.strip():
         raise click.BadParameter("it is empty.", param_hint="URL")
     request = local_pb2.SetAlarmTargetRequest(
@@ -98,7 +99,6 @@ def set_target(
         heartbeat_nano=heartbeat or 0,
         no_node_problems=no_node_problems,
     )
-    listed = read_earlier(connection, LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     response = connection.call(SET_ALARM_TARGET, request, is_repeatable=True)
     stored = alarm_pb2.AlarmTargetState(
         kind=response.kind, heartbeat_nano=request.heartbeat_nano, no_node_problems=no_node_problems
@@ -106,7 +106,6 @@ def set_target(
     row: Row = {"target": name, "kind": stored.kind}
     settings = {key: value for key, value in _row(stored).items() if key in ("heartbeat", "node_problems")}
     emit_change(row | settings, row | set_result(response), output)
-    earlier = next((one for one in listed.targets if one.name == name), alarm_pb2.AlarmTargetState())
     warn_of_resets(_options(earlier), _options(stored))
     if not earlier.name and (ringing := [one.alarm.name for one in listed.alarms if one.ringing]):
         note(f"a new target is not notified of the alarms that fire already: {', '.join(ringing)}")
@@ -175,7 +174,7 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
     rows = [_test_row(one, response) for one, response in zip(names, responses, strict=True)]
     emit(rows, TEST_COLUMNS, output)
     if not names:
-        note("there is no target: `sudo raftberry alarm target set phone https://ntfy.sh/TOPIC` sets one")
+        note("there is no target: `sudo raftberry alarm target set phone` sets one")
     if any(
         response.sent and targets[one].kind == "json" for one, response in zip(names, responses, strict=True)
     ):
@@ -184,12 +183,6 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
         )
     if not all(response.sent for response in responses):
         context.exit(EXIT_ERROR)
-
-
-def _read_url() -> str:
-    if sys.stdin.isatty():
-        return str(click.prompt("URL", hide_input=True, err=True))
-    return read_piped_line()
 
 
 def _options(one: alarm_pb2.AlarmTargetState) -> Options:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import socket
-import sys
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -17,7 +16,7 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.data.forward import reading_options
 from appliance.cli.output import Row, emit
-from appliance.cli.questions import ask_password, read_piped_line
+from appliance.cli.questions import ask_password, ask_secret_url
 from appliance.cli.resets import Options, duration_option, warn_of_resets
 from appliance.errors import ConditionFailed, NotFound
 from appliance.forwarding import Cause
@@ -106,15 +105,15 @@ def on(
 ) -> None:
     """Have the cluster send all readings, and new ones as they come, to the database at URL.
 
-    The command first tries the receiver. Give its token in INFLUX_TOKEN, or a user's password in INFLUX_PASSWORD.
-    Otherwise the command asks, if the receiver wants one. With - in place of URL it reads the URL from stdin, which
-    keeps a secret in it from other users.
+    The command first tries the receiver. If that wants a token or a user's password, the command asks for it, reads it
+    from a pipe, or takes it from INFLUX_TOKEN or INFLUX_PASSWORD. With - in place of URL it reads the URL from stdin,
+    which keeps a secret in it from other users.
 
     Type the command again to change the secret. The position stays, unless you change the database, --sensor,
     --metric, --tag or --as-written. A new receiver starts from the position of an equal `raftberry forward`.
 
     \b
-    Example: sudo --preserve-env=INFLUX_TOKEN raftberry auto-forward on 'https://big.example.org:8086/write?db=home'
+    Example: sudo raftberry auto-forward on 'https://big.example.org:8086/write?db=home'
     """
     earlier = connection.call(GET_AUTO_FORWARD, auto_forward_pb2.GetAutoForwardRequest())
     options = auto_forward_pb2.ForwardOptions(
@@ -125,7 +124,7 @@ def on(
         interval_nano=max(interval, 1),
     )
     stored = StoredReceiver(
-        url=_read_url() if url == "-" else url,
+        url=ask_secret_url() if url == "-" else url,
         token=os.environ.get("INFLUX_TOKEN", "").strip(),
         ca=_read_certificates(receiver_ca) if receiver_ca else "",
         sensor=sensor,
@@ -207,11 +206,7 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
         reason = connector.refusal if failure.cause is Cause.ADDRESS_REFUSED else str(failure)
         advice = ""
         if wants_secret:
-            variable = "INFLUX_PASSWORD" if has_user else "INFLUX_TOKEN"
-            advice = (
-                "; check the secret and the URL's path, "
-                f"and pass {variable} through sudo with --preserve-env={variable}"
-            )
+            advice = "; check the secret and the URL's path. A script pipes the secret into the command"
         elif failure.cause is Cause.NEEDS_TLS:
             advice = "; begin the URL with https://"
         elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
@@ -230,10 +225,6 @@ def _settings(stored: StoredReceiver) -> Settings:
 
 def _ask(prompt: str) -> str:
     return ask_password(prompt).decode(errors="replace")
-
-
-def _read_url() -> str:
-    return _ask("URL").strip() if sys.stdin.isatty() else read_piped_line()
 
 
 def _read_certificates(path: Path) -> str:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import sys
+import re
 from pathlib import Path
+from urllib.parse import quote
 
 import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
 from appliance.cli.output import Row, changed_field, emit_one
-from appliance.cli.questions import read_piped_line
+from appliance.cli.questions import ask_password, ask_secret_url, is_at_terminal
 from appliance.cli.resets import warn_of_resets
 from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE, TAKE_MQTT_SESSION
 from raftberry.v1 import mqtt_pb2
@@ -47,13 +48,14 @@ def set_source(
 ) -> None:
     """Let the cluster read the broker at URL. This overrides [mqtt] in the configuration, and needs no restart.
 
-    With - as the URL, the command reads it from standard input, which keeps its password out of the shell's history.
+    If the URL names a user, the command asks for the password, because sudo logs its command line. A script gives - as
+    the URL, and pipes in the whole of it, as mqtt://USER:PASSWORD@HOST.
 
     \b
-    Example: sudo raftberry mqtt source set mqtt://USER:PASSWORD@homeassistant.local --topic 'zigbee2mqtt/#'
+    Example: sudo raftberry mqtt source set mqtt://USER@homeassistant.local --topic 'zigbee2mqtt/#'
     """
     request = mqtt_pb2.SetMqttSourceRequest(
-        url=read_piped_line() if url == "-" and sys.stdin else url,
+        url=ask_secret_url() if url == "-" else _with_password(url),
         topics=topics,
         ca_pem=ca_pem.read_text("ascii", "ignore") if ca_pem else "",
     )
@@ -101,6 +103,13 @@ def delete(connection: Connection, output: str) -> None:
     """
     response = connection.call(DELETE_MQTT_SOURCE, mqtt_pb2.DeleteMqttSourceRequest(), is_repeatable=False)
     emit_one({"deleted": "source", "index": response.index, "term": response.term}, output)
+
+
+def _with_password(url: str) -> str:
+    """Ask at a terminal for the password of a URL that has a user and none, and return the URL with it."""
+    login = re.fullmatch(r"(\w+://[^:/]+)(@[^@]*)", url)
+    password = ask_password("Password") if login and is_at_terminal() else b""
+    return f"{login[1]}:{quote(password, safe='')}{login[2]}" if login and password else url
 
 
 def _show(connection: Connection, output: str, **result: object) -> mqtt_pb2.GetMqttSourceResponse:

@@ -117,6 +117,11 @@ def _jq(arguments, given):
     return Outcome("".join(f"{line}\n" for line in lines).encode())
 
 
+def _hidden_prompt(prompt):
+    print(prompt, file=sys.stderr)
+    return sys.stdin.readline().removesuffix("\n")
+
+
 def _raftberry(arguments, given, is_terminal):
     class Stream(io.BytesIO):
         def isatty(self):
@@ -124,6 +129,7 @@ def _raftberry(arguments, given, is_terminal):
 
     buffers = {"stdin": Stream(given), "stdout": Stream(), "stderr": Stream()}
     streams = {name: io.TextIOWrapper(one, "utf-8", write_through=True) for name, one in buffers.items()}
-    with patch.multiple(sys, **streams):
+    # getpass would read from the terminal of whoever runs the tests.
+    with patch.multiple(sys, **streams), patch("click.termui.hidden_prompt_func", _hidden_prompt):
         status = run(arguments)
     return Outcome(buffers["stdout"].getvalue(), buffers["stderr"].getvalue(), status)
