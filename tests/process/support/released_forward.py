@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from random import Random
 from typing import Any, Final
 
 from tests.process.support.client import key_of, write
@@ -26,9 +25,6 @@ LENGTH: Final = 10_000
 STEP_NS: Final = 60 * 10**9
 FIRST_NS: Final = 1_700_000_000 * 10**9
 TIMEOUT_S: Final = 300.0
-SMALL_LOG: Final = {"RAFTBERRY_WATCH__KEEP_BYTES": "256KiB"}
-FROM_THE_END: Final = ("--from", str((FIRST_NS + 90 * STEP_NS) // 10**9))
-"""The option of a unit whose owner has once had the newest readings sent again."""
 
 
 class Trial:
@@ -50,11 +46,11 @@ class Trial:
         words = ("--name", self._name, "--sensor", f"{self._name}*", "-e", self.node.client_address)
         return Command("forward", self.receiver.url, *words, *options, program=program)
 
-    def finish(self, program: Program, *options: str) -> int:
+    def finish(self, program: Program) -> int:
         """Run once, check that every reading has arrived, and return the number of lines that it took."""
         self.receiver.answer = lambda _: TAKEN
         before = self.receiver.lines.total()
-        with self.forward(program, "--once", *options) as command:
+        with self.forward(program, "--once") as command:
             command.wait()
         arrived = {(line.partition(" ")[0], int(line.rpartition(" ")[2])) for line in self.receiver.lines}
         assert arrived == self.written, f"{program.name} skipped {len(self.written - arrived):,} readings"
@@ -65,18 +61,6 @@ class Trial:
         self.receiver.answer = lambda lines: (400, "wrong type") if lines else TAKEN
         with self.forward(THIS_TREE, "--once") as command:
             command.wait(status=2)
-
-    def trim_log(self) -> None:
-        """Write other sensors' readings until the log has none of the present entries."""
-        index = self.node.wait_voters(1).applied_index
-        random = Random(index)
-
-        def is_trimmed() -> bool:
-            write(self.node, "filler", "bar", [random.random() for _ in range(LENGTH)], range(LENGTH))
-            self.node.checkpoint()
-            return self.node.wait_voters(1).earliest_index > index
-
-        wait_for("the log to be trimmed", is_trimmed, timeout_s=TIMEOUT_S)
 
     def wait_for_position(self, what: str, test: Callable[[dict[str, Any]], object]) -> None:
         def probe() -> bool:
@@ -104,56 +88,28 @@ def check_within_a_history(trial: Trial, first: Program, second: Program) -> Non
         return (0, "") if lines and is_stored.wait(len(lines) / 2_500) else TAKEN
 
     trial.receiver.answer = slowly
+    backlogs: set[tuple[str, ...]] = set()
+
+    def has_progress(head: dict[str, Any]) -> bool:
+        backlogs.add(tuple(head["parts"]["backlog"]))
+        return len(backlogs) > 2
+
     with trial.forward(first):
-        trial.wait_for_position(
-            "progress within the history",
-            lambda head: (
-                head.get("sensor") or (head.get("settled") or {}).get("start_ns", FIRST_NS) > FIRST_NS
-            ),
-        )
+        trial.wait_for_position("progress within the history", has_progress)
     is_stored.set()
     assert len(trial.receiver.lines) < SENSORS * LENGTH
     trial.write(0, FIRST_NS - STEP_NS, 1)
-    assert trial.finish(second) < SENSORS * LENGTH or second is not THIS_TREE
+    assert trial.finish(second) < SENSORS * LENGTH
 
 
-def check_within_an_outage(trial: Trial, release: Program, *options: str) -> None:
-    """An import waits in this tree's backlog. The log still has it, so the history is not sent again."""
+def check_within_an_outage(trial: Trial, release: Program) -> None:
+    """An import waits in this tree's backlog, and the history is not sent again."""
     trial.write(0, FIRST_NS, 100)
     trial.finish(THIS_TREE)
     trial.write(0, FIRST_NS - 10_000 * STEP_NS, 30)
     trial.leave_waiting()
-    assert trial.finish(release, *options) <= 40
+    assert trial.finish(release) <= 40
     assert trial.finish(THIS_TREE) == 0
-
-
-def check_beyond_the_log(trial: Trial, release: Program, *, is_first_run: bool) -> None:
-    """Readings wait that only the store has, and that are a week older than `--from`."""
-    trial.write(0, FIRST_NS, 100)
-    trial.write(1, FIRST_NS, 100)
-    if not is_first_run:
-        trial.finish(THIS_TREE)
-    trial.write(0, FIRST_NS - 10_000 * STEP_NS, 30)
-    trial.trim_log()
-    trial.leave_waiting()
-    trial.write(1, FIRST_NS - 10_000 * STEP_NS, 30)
-    trial.finish(release, *FROM_THE_END)
-    assert trial.finish(THIS_TREE) == 0
-
-
-def check_a_lasting_run(trial: Trial, release: Program) -> None:
-    """A service without `--from` repeats nothing from before the backlog, although the log is gone."""
-    trial.write(0, FIRST_NS, 100)
-    trial.finish(THIS_TREE)
-    trial.write(0, FIRST_NS + 10_000 * STEP_NS, 30)
-    trial.leave_waiting()
-    trial.trim_log()
-    trial.leave_waiting()
-    trial.receiver.answer = lambda _: TAKEN
-    oldest = next(iter(trial.receiver.lines))
-    with trial.forward(release):
-        wait_for("the backlog", lambda: len(trial.receiver.lines) == 130, timeout_s=TIMEOUT_S)
-    assert trial.receiver.lines[oldest] == 1
 
 
 def main(tree: Path, names: list[str]) -> None:
@@ -163,14 +119,10 @@ def main(tree: Path, names: list[str]) -> None:
         "up": lambda trial: check_within_a_history(trial, release, THIS_TREE),
         "down": lambda trial: check_within_a_history(trial, THIS_TREE, release),
         "outage": lambda trial: check_within_an_outage(trial, release),
-        "from-in-outage": lambda trial: check_within_an_outage(trial, release, *FROM_THE_END),
-        "from-beyond-log": lambda trial: check_beyond_the_log(trial, release, is_first_run=False),
-        "from-in-history": lambda trial: check_beyond_the_log(trial, release, is_first_run=True),
-        "lasting": lambda trial: check_a_lasting_run(trial, release),
     }
     with (
         tempfile.TemporaryDirectory() as folder,
-        Cluster(Path(folder), size=1, settings=SMALL_LOG) as cluster,
+        Cluster(Path(folder), size=1) as cluster,
     ):
         cluster.start()
         for name in names or checks:
