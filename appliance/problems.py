@@ -249,6 +249,6 @@ _UNKNOWN: Final = _private(WARNING)
 def kind_of(code: str) -> ProblemKind:
     """Return the severity, visibility and notification of a problem code.
 
-    An unknown code (from a later version) or an empty one (from an earlier version) is a private warning.
+    An unknown code (from a later version) is a private warning.
     """
     return PROBLEMS.get(code, _UNKNOWN)

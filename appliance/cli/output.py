@@ -110,8 +110,8 @@ def set_result(response: Any) -> Row:
 
 
 def changed_field(response: Any) -> Row:
-    """Return the field that says whether a call has changed something. It is None if the node is too old to say."""
-    return {"changed": response.changed if response.HasField("changed") else None}
+    """Return the field that says whether a call has changed something."""
+    return {"changed": response.changed}
 
 
 def lines(rows: Iterable[Row], columns: Sequence[str], output: str) -> Iterator[str]:

@@ -10,7 +10,6 @@ from appliance.rpc.methods import Method, Request, Response
 from appliance.util.shell import shell_command
 from appliance.util.units import format_duration
 from raftberry_grpc.connection import Connection
-from raftberry_grpc.failures import NotServed
 
 Options = Mapping[str, bool | str | list[str] | list[tuple[str, str]]]
 """A stored object, as the command-line options that would create it.
@@ -22,7 +21,7 @@ A default is false or empty. A repeatable option has a list.
 def read_earlier(connection: Connection, method: Method[Request, Response], request: Request) -> Response:
     """Fetch the object that a command is about to replace.
 
-    Return an empty response if there is none, the node is too old, or the token may not read it.
+    Return an empty response if there is none, or the token may not read it.
     """
     try:
         if method.descriptor.server_streaming:
@@ -31,7 +30,7 @@ def read_earlier(connection: Connection, method: Method[Request, Response], requ
                 whole.MergeFrom(part)
             return whole
         return connection.call(method, request)
-    except (NotFound, NotServed, PermissionDenied):
+    except (NotFound, PermissionDenied):
         return method.response()
 
 

@@ -45,8 +45,7 @@ class KeepTimes:
 
 
 def known_zones(response: policy_pb2.ListPoliciesResponse) -> set[str]:
-    # An older node names only the zones of its policies.
-    return {*response.time_zones, *(one.time_zone for one in response.policies if one.time_zone)}
+    return set(response.time_zones)
 
 
 def warn_if_dropped(connection: Connection, sensor: str, metric: str, time_unix_nano: int) -> None:

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path
 from typing import Any, Final, TypeVar
 from zoneinfo import ZoneInfo
 
 import click
 
+from appliance.cli.questions import is_at_terminal
 from appliance.times.calendar_windows import Step, find_zone, parse_step, zone_names
-from appliance.times.iso import BareNumber, date_in_digits, lacks_zone, read_time
+from appliance.times.iso import BareNumber, date_in_digits, lacks_zone, local_offset, read_time, with_offset
 from appliance.times.text import format_time
 from appliance.util.units import parse_duration
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+
+LOCAL_TIME: Final = Path("/etc/localtime")
 
 _ZONE: Final = "raftberry.zone"
 
@@ -26,14 +33,18 @@ def require_order(start: int | None, end: int | None) -> None:
 
 
 class TimeType(click.ParamType[int]):
-    """An absolute or relative time, converted to Unix nanoseconds. Its default zone is that of --timezone, or UTC."""
+    """An absolute or relative time, converted to Unix nanoseconds. Its default zone is the one of the tables."""
 
     name = "TIME"
+
+    def __init__(self, *, is_read_only: bool = False) -> None:
+        """is_read_only: the command changes nothing, so a script may leave the zone to the machine too."""
+        self._is_read_only = is_read_only
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if isinstance(value, int):
             return value
-        text = str(value)
+        text = str(value).strip()
         zone = ctx.meta.get(_ZONE) if ctx else None
         try:
             found = read_time(
@@ -45,15 +56,48 @@ class TimeType(click.ParamType[int]):
             )
         except ValueError as error:
             self.fail(str(error), param, ctx)
-        if zone is None and lacks_zone(text):
-            click.echo(f"raftberry: {text!r} names no time zone: it is taken as UTC", err=True)
         if day := date_in_digits(text):
-            click.echo(
-                f"raftberry: {text!r} is taken as seconds since 1970, which is {format_time(found)}; "
-                f"for the date, write {day}",
-                err=True,
+            self.fail(
+                f"{text!r} may be a date or seconds since 1970: write {day} or {format_time(found)}",
+                param,
+                ctx,
+            )
+        # A script may have been written for UTC, and nobody would see that it changes another hour.
+        if (
+            zone is None
+            and lacks_zone(text)
+            and not (self._is_read_only or is_at_terminal() or is_machine_in_utc())
+        ):
+            self.fail(
+                f"{text!r} names no time zone, which a change needs without a terminal. Nothing was changed: write "
+                f"{with_offset(text, local_offset(text, None))} for local time, or {with_offset(text, timedelta())} "
+                "for UTC",
+                param,
+                ctx,
             )
         return found
+
+
+def is_machine_in_utc() -> bool:
+    """Return whether this machine's clocks show UTC all year."""
+    return not (time.timezone or time.altzone)
+
+
+def own_zone_name() -> str:
+    """Return this machine's IANA time zone from TZ or /etc/localtime, or "" if it has no name."""
+    if is_machine_in_utc():
+        return "UTC"
+    with suppress(OSError, ValueError):
+        name = os.environ.get("TZ", "").removeprefix(":") or str(LOCAL_TIME.readlink())
+        return find_zone(name.rpartition("zoneinfo/")[2]).key
+    return ""
+
+
+def require_own_zone_name() -> str:
+    """Return this machine's IANA time zone. Raises UsageError if it has no name."""
+    if name := own_zone_name():
+        return name
+    raise click.UsageError("The time zone of this machine has no name: give --timezone, as in Europe/Rome.")
 
 
 def parse_step_or_zero(text: str) -> Step:

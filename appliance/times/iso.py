@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import UTC, date, datetime, tzinfo
+from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from enum import Enum
 from typing import Final
 
@@ -57,8 +57,8 @@ def read_time(
 ) -> int:
     """Return the nanoseconds of a time in ISO 8601 or as tables print it, a number, `now`, or an age such as `-1w`.
 
-    zone: used for a time without a zone. None means UTC. A label such as CET is looked up in it, and then in each
-    group of other_zones. ValueError says what is wrong.
+    zone: used for a time without a zone. None is this machine's. A label such as CET is looked up in it, and then in
+    each group of other_zones. ValueError says what is wrong.
     """
     text = text.strip()
     if len(text) > TIME_CHARACTERS_MAX:
@@ -71,13 +71,15 @@ def read_time(
     elif digits := _NUMBER.fullmatch(text):
         found = _from_milliseconds(digits) if number is BareNumber.MILLISECONDS else _from_epoch(digits)
         hint = f"; numbers are {number.value}"
-    elif labelled := split_label(text, ([zone or UTC], *other_zones)):
+    elif labelled := split_label(text, ([zone], *other_zones)):
         found = parse_iso_time(*labelled)
     else:
         try:
-            found = parse_iso_time(text, zone or UTC)
+            found = parse_iso_time(text, UTC)
         except ValueError as error:
             raise ValueError(f"{error}; {number.value}, now and -7d are understood too") from error
+        if lacks_zone(text) and TIME_UNIX_NANO_MIN <= found <= TIME_UNIX_NANO_MAX:
+            found = parse_iso_time(text, timezone(local_offset(text, zone)))
     if not TIME_UNIX_NANO_MIN <= found <= TIME_UNIX_NANO_MAX:
         raise ValueError(f"{text!r} is outside the years 1677 to 2262{hint}")
     return found
@@ -119,6 +121,32 @@ def lacks_zone(text: str) -> bool:
     """Return whether the text is an ISO 8601 time without a time zone."""
     match = _ISO.fullmatch(text.strip())
     return match is not None and match[4] is None
+
+
+def local_offset(text: str, zone: tzinfo | None) -> timedelta:
+    """Return the offset from UTC of a valid ISO time without a zone. `zone` None is this machine's.
+
+    Raises ValueError, with the spellings that work, if a change of the clocks repeats or skips the time.
+    """
+    wall = _EPOCH + timedelta(seconds=parse_iso_time(text, UTC) // SECOND_NS)
+    before, after = (
+        timedelta(seconds=wall.timestamp() - wall.replace(tzinfo=zone, fold=fold).timestamp())
+        for fold in (0, 1)
+    )
+    # A date alone means the start of its day, also where the clocks change at midnight.
+    if before == after or ":" not in text:
+        return before
+    verdict = (
+        "occurs twice, as the clocks go back" if before > after else "never occurs, as the clocks go forward"
+    )
+    raise ValueError(f"{text!r} {verdict}: write {with_offset(text, before)} or {with_offset(text, after)}")
+
+
+def with_offset(text: str, offset: timedelta) -> str:
+    """Return an ISO time without a zone with this offset from UTC, as one word: `2026-07-01T14:00+02:00`."""
+    clock = "" if ":" in text else "T00:00"
+    suffix = timezone(offset).tzname(None).removeprefix("UTC") or "Z"
+    return f"{text.strip().replace(' ', 'T')}{clock}{suffix}"
 
 
 def parse_iso_time(text: str, zone: tzinfo) -> int:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import io
 import json
-import sys
 from collections.abc import Iterator
 from unittest.mock import AsyncMock
 
@@ -16,8 +14,6 @@ from appliance.api.services import address
 from appliance.cli.main import cli
 from appliance.node.runtime import Node
 from appliance.rpc import methods
-from tests.cli.conftest import Raftberry
-from tests.cli.served_node import ServedNode
 from tests.scenarios.runner.playing import play
 from tests.scenarios.runner.script import Step
 
@@ -93,19 +89,6 @@ def test_only_another_value_is_written(example: str, monkeypatch: pytest.MonkeyP
     )
     before, after = (output for line, output in zip(lines, outputs, strict=True) if line == index)
     assert int(json.loads(*before)) == int(json.loads(*after))
-
-
-def test_an_older_node_is_not_taken_to_have_compared(
-    raftberry: Raftberry, node: ServedNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"first\nsecond\n")))
-    assert raftberry("mqtt", "user", "add", "wall").status == 0
-    node.answers["SetMqttUsers"] = methods.SET_MQTT_USERS.response(index=7, term=1)
-    assert raftberry("mqtt", "user", "add", "wall").status == 5
-    assert (
-        json.loads(raftberry("mqtt", "user", "set", "wall", "--all-topics", "-o", "json").out)["changed"]
-        is None
-    )
 
 
 def test_an_equal_target_gets_no_second_test_of_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,7 +29,9 @@ def test_write_finds_the_retention_period_that_the_node_applies() -> None:
         Policy(sensor="kitchen", metric="power", roll_ups=roll_ups[:1]),
     ]
     connection = mock.Mock()
-    connection.call.return_value = ListPoliciesResponse(policies=policies, time_zones=["Asia/Tokyo"])
+    connection.call.return_value = ListPoliciesResponse(
+        policies=policies, time_zones=["Asia/Tokyo", "Europe/Rome"]
+    )
     table, keep_times = read_policies(connection), KeepTimes(connection)
     zones = ("Europe.Rome", "Asia.Tokyo", "Europe.Oslo")
     endings = ("", "@1m.mean", "@1m-Weighted.mean", "@1h.max", *(f"@1d-{zone}.min" for zone in zones))

@@ -1,7 +1,4 @@
-"""Words the warnings of a policy's forecast and of a delete's preview. Pure functions.
-
-A node of an earlier version sends only the figures, so commands call these functions on its answer.
-"""
+"""Words the warnings of a policy's forecast and of a delete's preview. Pure functions."""
 
 from __future__ import annotations
 
@@ -23,6 +20,9 @@ READINGS_LOST: Final = "readings_lost"
 
 ALARM_BLINDED: Final = "alarm_blinded"
 """They ask after this one too."""
+
+ROLL_UP_ENDS: Final = "roll_up_ends"
+"""Commands ask after this one if the readings are dropped, since nothing of them would stay."""
 
 _DEVIATIONS_LOST: Final = "standard deviation and RMS will no longer be kept beyond the readings"
 
@@ -104,7 +104,7 @@ def policy_warnings(
             )
         else:
             yield ChangeWarning(
-                code="roll_up_ends",
+                code=ROLL_UP_ENDS,
                 text=f"the roll-up of {width} ends: its stored windows stay, but newer readings get none; a policy "
                 "has only the roll-ups that it names",
             )

@@ -40,7 +40,7 @@ PROGRESS_EVERY_S: Final = 10.0
 ASK_PEERS_EVERY_S: Final = 30.0
 """How often a waiting `join` asks for the leader's view, which alone has the percentage and the time left.
 
-Each time, every member sends its status over the link that the transfer needs. One before 0.7.0 adds its events.
+Each time, every member sends its status over the link that the transfer needs.
 """
 
 CONFIRM_EVERY_S: Final = 10.0

@@ -22,10 +22,7 @@ SILENCE_S: Final = 60.0
 
 
 class ProgressDeadline:
-    """Decides when to stop waiting: after `limit_s` if that is set, or else when the nodes stop making progress.
-
-    An older node reports no progress until it has its hash. So it may stay silent as long as the other nodes took.
-    """
+    """Decides when to stop waiting: after `limit_s` if that is set, or else when the nodes stop making progress."""
 
     def __init__(self, now_s: float, limit_s: float | None) -> None:
         self._began_s = self._changed_s = now_s
@@ -39,7 +36,7 @@ class ProgressDeadline:
             self._changed_s = now_s
         if self._limit_s is not None:
             return now_s - self._began_s >= self._limit_s
-        return now_s - self._changed_s >= max(SILENCE_S, self._changed_s - self._began_s)
+        return now_s - self._changed_s >= SILENCE_S
 
 
 @click.command()

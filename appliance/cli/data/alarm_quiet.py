@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import suppress
-from pathlib import Path
-from typing import Final
 from zoneinfo import ZoneInfo
 
 import click
 
-from appliance.times.calendar_windows import find_zone
+from appliance.cli.time_options import require_own_zone_name
 from raftberry.v1 import alarm_pb2
-
-LOCAL_TIME: Final = Path("/etc/localtime")
 
 
 def quiet_hours(text: str | None, zone: ZoneInfo | None) -> alarm_pb2.QuietHours | None:
@@ -30,11 +24,7 @@ def quiet_hours(text: str | None, zone: ZoneInfo | None) -> alarm_pb2.QuietHours
     start, dash, end = text.partition("-")
     if not (dash and text.isascii()):
         raise click.BadParameter("write two times of the day, as in 22:00-07:00.", param_hint="--quiet")
-    zone_name = zone.key if zone else own_zone_name()
-    if not zone_name:
-        raise click.UsageError(
-            "The time zone of this machine has no name: give --timezone, as in Europe/Rome."
-        )
+    zone_name = zone.key if zone else require_own_zone_name()
     return alarm_pb2.QuietHours(start=start.strip(), end=end.strip(), time_zone=zone_name)
 
 
@@ -42,11 +32,3 @@ def quiet_text(alarm: alarm_pb2.Alarm) -> str:
     """Return the quiet hours of an alarm as `22:00-07:00 Europe/Rome`, or an empty text."""
     hours = alarm.quiet
     return f"{hours.start}-{hours.end} {hours.time_zone}" if alarm.HasField("quiet") else ""
-
-
-def own_zone_name() -> str:
-    """Return this machine's IANA time zone from TZ or /etc/localtime, or "" if it has no name."""
-    with suppress(OSError, ValueError):
-        name = os.environ.get("TZ", "").removeprefix(":") or str(LOCAL_TIME.readlink())
-        return find_zone(name.rpartition("zoneinfo/")[2]).key
-    return ""

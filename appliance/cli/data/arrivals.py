@@ -40,7 +40,7 @@ def arrivals(connection: Connection, is_refused_only: bool, is_by_wear: bool, ou
     else:
         emit(_arrival_rows(response, is_refused_only=is_refused_only), COLUMNS, output)
     if response.silent_peers:
-        note(f"warning: no answer from {', '.join(response.silent_peers)}: down, or of an earlier version")
+        note(f"warning: no answer from {', '.join(response.silent_peers)}")
 
 
 def _wear_rows(response: cluster_pb2.ListArrivalsResponse) -> list[Row]:

@@ -34,7 +34,9 @@ COLUMNS: Final = (
     "new_meter",
 )
 
-_zone_option: Final = zone_option("Time zone of the times, such as Europe/Rome.  [default: UTC]")
+_zone_option: Final = zone_option(
+    "Time zone of the times, such as Europe/Rome.  [default: that of this machine]"
+)
 _start_option: Final = click.option(
     "--start", type=TimeType(), help="From this time on.  [default: the beginning]"
 )

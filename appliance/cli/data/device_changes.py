@@ -52,7 +52,7 @@ _yes_option: Final = click.option(
 )
 @click.option("--dry-run", is_flag=True, help="Only show the pairs.")
 @_yes_option
-@zone_option("Time zone of --at, such as Europe/Rome.  [default: UTC]")
+@zone_option("Time zone of --at, such as Europe/Rome.  [default: that of this machine]")
 @pass_connection
 @output_option
 def replace(

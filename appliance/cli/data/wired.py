@@ -49,7 +49,7 @@ def wired(connection: Connection, output: str) -> None:
         note(f"{name} does not answer, so its sensors are not shown")
     for status in statuses:
         if not status.wired_every_seconds:
-            note(f"{status.name} does not look for sensors: its wired.every is 0, or its version is too old")
+            note(f"{status.name} does not look for sensors: its wired.every is 0")
     if unreadable := [status.name for status in statuses if status.has_unreadable_wired_sensors]:
         note(f"this token may not read all sensors of {', '.join(unreadable)}: it needs to read 'wired/*'")
     elif not rows and any(status.wired_every_seconds for status in statuses):

@@ -20,8 +20,17 @@ from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 from appliance.util.batched import batched
+from appliance.util.keep_periods import is_shorter
 
 NAMED_LOSSES_MAX: Final = 5
+
+
+def _drops_more(after: Policy, before: Policy | None, width: Width | None) -> bool:
+    """Return whether a policy drops readings (None) or a roll-up that the one before would keep, or roll up first."""
+    if before is None or is_shorter(after.keep_ns_of(width), before.keep_ns_of(width)):
+        return True
+    kept = {roll_up.width for roll_up in after.roll_ups}
+    return width is None and any(roll_up.width not in kept for roll_up in before.roll_ups)
 
 
 class PolicyForecast:
@@ -35,12 +44,16 @@ class PolicyForecast:
         deleted: Sequence[Names] = (),
         rules: Sequence[Rule] = (),
         receivers: Sequence[StoredReceiver] = (),
+        *,
+        confirms_time: bool = False,
     ) -> None:
         """Begin a forecast. Raises NotApplied.
 
         wanted: the policy to set, in each spelling of its globs. deleted: the globs of the policies to delete.
         rules: those of the alarms. receivers: those of `auto-forward`.
+        confirms_time: also count what the present policies will drop, which a change of policies does not cause.
         """
+        self._confirms_time = confirms_time
         self._retention = retention
         self._wanted = set(wanted)
         self._only_wanted = PolicyTable()
@@ -146,7 +159,8 @@ class PolicyForecast:
         is_concerned = policy in self._wanted or policy != before
         width = self.policies.rolled_from(metric)[1]
         if is_concerned:
-            self._count_loss(series, policy.keep_ns_of(width))
+            if self._confirms_time or _drops_more(policy, before, width):
+                self._count_loss(series, policy.keep_ns_of(width))
             if not self._wanted:
                 self.successors[policy] = None
         if width is not None:

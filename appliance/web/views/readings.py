@@ -13,6 +13,7 @@ import logging
 import math
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from datetime import UTC
 from functools import partial
 from typing import Final
 from urllib.parse import quote
@@ -367,6 +368,6 @@ def _timestamp(request: Request, field: str, zone: ZoneInfo | None, now_ns: int)
         return None
     text = _LOST_PLUS.sub(r"\1+\2", text)
     try:
-        return read_time(text, now_unix_nano=now_ns, zone=zone, number=BareNumber.MILLISECONDS)
+        return read_time(text, now_unix_nano=now_ns, zone=zone or UTC, number=BareNumber.MILLISECONDS)
     except ValueError as error:
         raise InvalidArgument(field, str(error)) from error

@@ -13,6 +13,7 @@ from appliance.errors import ConditionFailed, OutcomeUnknown
 from appliance.util.units import parse_duration
 from raftberry.v1 import cluster_pb2, local_pb2
 from raftberry_grpc.failures import Unreachable
+from tests.cli.cluster.statuses import judged
 
 
 class SlowJoin:
@@ -36,7 +37,7 @@ class SlowJoin:
         if self._reporter and not own.voter:
             peer = seen if self._reporter == "leader" else own
             peer.catch_up.progressing = self.minutes <= self._progress_minutes
-        return status
+        return judged(status)
 
 
 @pytest.mark.parametrize(
@@ -102,7 +103,7 @@ class PolledNode:
             if self.now_s < self._done_s:
                 seen.catch_up.progressing = True
                 seen.catch_up.percent = 40
-        return status
+        return judged(status)
 
 
 def test_a_waiting_join_seldom_asks_the_peers_and_ends_at_once(monkeypatch, capsys) -> None:
@@ -142,7 +143,7 @@ def test_a_join_can_be_watched_until_the_learner_has_caught_up(
     status = cluster_pb2.GetStatusResponse(name="new", role=role, applied_index=applied_index)
     status.peers.add(name="new", **own)
     connection = mock.Mock()
-    connection.call.side_effect = [local_pb2.GetJoinResponse(), status]
+    connection.call.side_effect = [local_pb2.GetJoinResponse(), judged(status)]
     if is_joining:
         forming._check_joining(connection, forming._Deadline(None))
     else:

@@ -12,7 +12,9 @@ from raftberry.v1 import cluster_pb2
 
 @pytest.mark.parametrize(("height", "hidden"), [(14, 35), (24, 25), (48, 1)])
 def test_the_values_take_only_the_lines_that_are_left(height, hidden):
-    status = cluster_pb2.GetStatusResponse(name="a", role=cluster_pb2.ROLE_LEADER, alarms=["hot " * 45])
+    status = cluster_pb2.GetStatusResponse(
+        name="a", role=cluster_pb2.ROLE_LEADER, problems=[{"text": "hot " * 45}]
+    )
     value = {"sensor": "kitchen" * 20, "metric": "temperature", "value": 21.5, "time": Instant(0)}
     console = Console(width=80, height=height)
     with console.capture() as screen:

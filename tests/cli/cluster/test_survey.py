@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from appliance.cli.cluster.survey import ROOM_SECONDS_MAX, Answer, alarms, room_until, rows
 from raftberry.v1 import cluster_pb2
+from tests.cli.cluster.statuses import judged
 
 NOW_S = time.mktime((2030, 3, 1, 12, 0, 0, 0, 0, -1))
 
@@ -36,10 +37,10 @@ def follower_b(*, asks_peers: bool = True) -> Answer:
     )
     if asks_peers:
         status.peer_statuses.add(
-            name="a", role=cluster_pb2.ROLE_LEADER, last_index=9, peers=peers, alarms=["hot"]
+            name="a", role=cluster_pb2.ROLE_LEADER, last_index=9, peers=peers, problems=[{"text": "hot"}]
         )
         status.silent_peers.append("c")
-    return Answer("b:7440", status)
+    return Answer("b:7440", judged(status))
 
 
 def roles(*answers: Answer) -> list[tuple[object, ...]]:
@@ -61,13 +62,13 @@ def test_a_node_whose_named_endpoint_fails_has_one_row_and_is_unreachable() -> N
     assert [row[:2] for row in found] == [("b", "follower"), ("a", "unreachable"), ("c", "unreachable")]
 
 
-def test_a_node_of_an_older_version_still_lists_its_peers() -> None:
+def test_a_node_that_has_not_asked_its_peers_still_lists_them() -> None:
     assert roles(follower_b(asks_peers=False))[1] == ("a", "voter", "not asked (peer a:7441)")
 
 
 def test_a_problem_that_several_nodes_report_is_said_once() -> None:
     statuses = [
-        cluster_pb2.GetStatusResponse(name=name, alarms=["future", *own])
+        cluster_pb2.GetStatusResponse(name=name, problems=[{"text": text} for text in ("future", *own)])
         for name, own in (("a", []), ("b", ["hot"]), ("c", []))
     ]
     answers = [replace(follower_b(), endpoint=status.name, status=status) for status in statuses]
@@ -88,7 +89,7 @@ def test_a_node_whose_status_waits_behind_its_snapshot_is_not_unreachable(is_pro
     status.peers.add(
         name="b", connected=True, voter=True, catch_up={"progressing": is_progressing, "percent": 9}
     )
-    answers = [Answer("a:1", status)]
+    answers = [Answer("a:1", judged(status))]
     assert [(row["role"], row["catch_up_percent"]) for row in rows(answers)] == [
         ("leader", None),
         ("voter", 9),
@@ -96,19 +97,9 @@ def test_a_node_whose_status_waits_behind_its_snapshot_is_not_unreachable(is_pro
     assert not alarms(answers)
 
 
-def test_a_frozen_node_is_unreachable_although_a_leader_of_0_7_0_says_that_it_catches_up():
-    status = cluster_pb2.GetStatusResponse(name="a", role=cluster_pb2.ROLE_LEADER, silent_peers=["b"])
-    status.peers.add(
-        name="b", connected=True, voter=True, heard_ms_ago=12_000, catch_up={"progressing": True}
-    )
-    status.problems.add(code="catching_up", node="b", text="b is catching up")
-    answers = [Answer("a:1", status)]
-    assert (rows(answers)[1]["role"], rows(answers)[1]["catch_up_progressing"]) == ("unreachable", None)
-    assert alarms(answers) == ["a: b is connected but does not answer"]
-
-
 def test_the_state_that_a_node_gives_is_only_displayed():
     answer = follower_b()
+    del answer.status.member_states[:]
     answer.status.member_states.add(name="c", state="catching_up", catch_up={"percent": 47})
     row = rows([answer])[2]
     assert (row["role"], row["state"], row["catch_up_percent"]) == ("voter", "catching_up", 47)
@@ -118,14 +109,14 @@ def test_the_state_that_a_node_gives_is_only_displayed():
 def test_a_node_that_the_leader_reports_as_silent_has_one_line():
     answer = follower_b()
     answer.status.peer_statuses[0].problems.add(code="not_answering", node="c", text="c does not answer")
-    assert alarms([answer]) == ["a: c does not answer"]
+    assert alarms([answer]) == ["a: hot", "a: c does not answer"]
 
 
 def test_a_node_whose_link_is_full_of_missed_log_neither_blames_its_leader_nor_claims_no_lag() -> None:
     status = cluster_pb2.GetStatusResponse(name="b", role=cluster_pb2.ROLE_FOLLOWER, silent_peers=["a"])
     status.peers.add(name="a", connected=True, voter=True)
     status.peers.add(name="b", connected=True, voter=True, catch_up={"progressing": True})
-    answers = [Answer("b:1", status)]
+    answers = [Answer("b:1", judged(status))]
     assert [(row["role"], row["lag"]) for row in rows(answers)] == [("follower", None), ("voter", None)]
     assert alarms(answers) == ["b: the status of a is late while this node catches up; ask on another node"]
 
@@ -134,11 +125,12 @@ def test_a_node_that_gets_no_status_at_all_doubts_its_own_link_and_claims_no_lag
     status = cluster_pb2.GetStatusResponse(name="b", role=cluster_pb2.ROLE_FOLLOWER, silent_peers=["a", "c"])
     for name in "abc":
         status.peers.add(name=name, connected=True, voter=True)
-    answers = [Answer("b:1", status)]
+    answers = [Answer("b:1", judged(status))]
     assert rows(answers)[0]["lag"] is None
     assert alarms(answers) == [
         f"b: {name} is connected but does not answer; nor does any other node, so check the link of b"
         for name in "ac"
     ]
     status.peers[2].connected = False
+    judged(status)
     assert alarms(answers) == ["b: a is connected but does not answer"]

@@ -23,15 +23,11 @@ def test_nodes_that_make_progress_have_all_the_time_they_need() -> None:
     assert not any(patience.is_over(answer(minute), minute * 59.0) for minute in range(1_000))
 
 
-def test_silence_may_last_a_minute_or_as_long_as_the_other_nodes_took() -> None:
-    """A node of an older version is silent until it has its hash."""
+def test_silence_may_last_a_minute() -> None:
     patience = ProgressDeadline(0.0, None)
     assert not patience.is_over(answer(1), 1.0)
     assert not patience.is_over(answer(1), 60.0)
     assert patience.is_over(answer(1), 61.0)
-    assert not patience.is_over(answer(2), 500.0)
-    assert not patience.is_over(answer(2), 999.0)
-    assert patience.is_over(answer(2), 1_000.0)
 
 
 def test_a_given_wait_is_the_limit_whatever_the_progress() -> None:

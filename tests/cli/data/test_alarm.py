@@ -1,28 +1,16 @@
-"""`alarm` against a node of an earlier version, and its timeouts."""
+"""The timeouts of `alarm`."""
 
 from __future__ import annotations
-
-import json
 
 import pytest
 
 from appliance.cli.data.alarm_target import TEST_TIMEOUT_S
 from appliance.rpc.methods import TEST_ALARM_TARGET
 from appliance.state.alarms.operations import set_alarm_target
-from raftberry.v1 import alarm_pb2
 from raftberry_grpc.connection import Connection
 from tests.state.alarms.home import PHONE
 
 TAP = ("alarm", "set", "tap", "water/total")
-
-
-def test_a_node_that_would_drop_quiet_hours_gets_no_alarm(raftberry, node) -> None:
-    node.answers["PreviewAlarm"] = alarm_pb2.PreviewAlarmResponse(alarm=alarm_pb2.Alarm(above=1))
-    assert (
-        "upgrade every node"
-        in raftberry(*TAP, "--above", "1", "--quiet", "1:00-2:00", "--timezone", "UTC").err
-    )
-    assert json.loads(raftberry("alarm", "list", "-o", "json").out) == []
 
 
 @pytest.mark.parametrize(("options", "timeout_s"), [((), TEST_TIMEOUT_S), (("--timeout", "10s"), 10.0)])

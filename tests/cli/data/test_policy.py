@@ -7,19 +7,33 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from appliance.api.warnings.forecasts import policy_warnings
 from appliance.errors import Overloaded
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
 
 
-def test_roll_ups_that_will_not_fit_are_counted(raftberry: Raftberry, node: ServedNode) -> None:
-    node.answers["GetPolicyForecast"] = policy_pb2.GetPolicyForecastResponse(
-        new_series_count=12, free_series_count=12
-    )
-    assert "warning" not in raftberry("policy", "set", "a", "--rollup", "1m").err
-    node.answers["GetPolicyForecast"].free_series_count = 7
-    assert "2 of the roll-ups will not fit" in raftberry("policy", "set", "a", "--rollup", "1m").err
+def test_roll_ups_that_will_not_fit_are_counted() -> None:
+    found = policy_pb2.GetPolicyForecastResponse(new_series_count=12, free_series_count=12)
+    assert not list(policy_warnings(found, None))
+    found.free_series_count = 7
+    assert "2 of the roll-ups will not fit" in next(policy_warnings(found, None)).text
+
+
+def test_without_a_forecast_only_a_policy_that_may_delete_needs_an_answer(raftberry, node, at_terminal):
+    node.store("gas", "total", {0: 1.0})
+    raftberry("policy", "set", "gas/total", "--keep", "200y")
+    raftberry("policy", "set", "g*", "--keep", "30d")
+    node.answers["GetPolicyForecast"] = Overloaded("busy")
+    at_terminal("n\nn")
+    assert raftberry("policy", "set", "g*", "--keep", "30d").status == 0
+    assert raftberry("policy", "set", "g*", "--keep", "3d").status == 130
+    result = raftberry("policy", "delete", "gas/total")
+    assert "the policy g*/*, which keeps readings for 30 days" in result.err
+    assert (result.status, "readings will be deleted" in result.err) == (130, True)
+    assert raftberry("policy", "delete", "gas/total", "--yes").status == 0
+    assert raftberry("policy", "delete", "g*").err == ""
 
 
 def test_a_node_that_cannot_count_still_names_the_series(
