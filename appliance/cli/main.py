@@ -85,7 +85,7 @@ COMMANDS: Final = {
         "Make a new cluster from one node, after losing the majority.",
     ),
     "import": (
-        "appliance.cli.data.import_command:import_files",
+        "appliance.cli.data.importing.command:import_files",
         "Import readings from files or from InfluxDB.",
     ),
     "database": ("appliance.cli.data.database:database", "Keep a database of InfluxDB's clients apart."),

@@ -4,7 +4,7 @@ from itertools import product
 from unittest import mock
 
 from appliance.cli.data import readings
-from appliance.cli.data.import_retention import read_policies
+from appliance.cli.data.importing.roll_ups import policy_table
 from appliance.cli.retention_warning import KeepTimes
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.query.spec import TEXT_AGGREGATIONS
@@ -32,7 +32,7 @@ def test_write_finds_the_retention_period_that_the_node_applies() -> None:
     connection.call.return_value = ListPoliciesResponse(
         policies=policies, time_zones=["Asia/Tokyo", "Europe/Rome"]
     )
-    table, keep_times = read_policies(connection), KeepTimes(connection)
+    table, keep_times = policy_table(connection.call.return_value), KeepTimes(connection)
     zones = ("Europe.Rome", "Asia.Tokyo", "Europe.Oslo")
     endings = ("", "@1m.mean", "@1m-Weighted.mean", "@1h.max", *(f"@1d-{zone}.min" for zone in zones))
     found = set()

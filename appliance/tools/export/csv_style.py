@@ -52,5 +52,8 @@ def spreadsheet_style(marks: Marks, zone: tzinfo) -> CsvStyle:
 SHORT_STYLE: Final = CsvStyle(short_times)
 """The style for one series: times in UTC with as many decimals as they need."""
 
+SHORT_ZONED_STYLE: Final = CsvStyle(partial(short_times, suffix=b"Z"))
+"""The same for a machine that is not in UTC, where a time without a zone would be taken for a local one."""
+
 EXACT_STYLE: Final = CsvStyle(exact_times)
 """The style for many series."""

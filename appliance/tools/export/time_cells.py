@@ -34,8 +34,8 @@ _CELL: Final = np.dtype([
 _TEXT: Final[np.dtype[np.bytes_]] = np.dtype(f"S{_CELL.itemsize}")
 
 
-def short_times(times_unix_nano: Times) -> Cells:
-    """Format times in UTC without a zone, each with the 0, 3, 6 or 9 decimals that make it exact."""
+def short_times(times_unix_nano: Times, suffix: bytes = b"") -> Cells:
+    """Format times in UTC, each with the 0, 3, 6 or 9 decimals that make it exact, and with a suffix."""
     cells = _to_the_nanosecond(times_unix_nano, " ")
     for part, unit_ns in {
         "nanos": 1_000,
@@ -45,7 +45,8 @@ def short_times(times_unix_nano: Times) -> Cells:
     }.items():
         _, rest_ns = _divide(times_unix_nano, unit_ns)
         cells[part][rest_ns == 0] = b""
-    return _narrowed(cells.view(_TEXT))
+    short = _narrowed(cells.view(_TEXT))
+    return np.strings.add(short, suffix) if suffix else short
 
 
 def exact_times(times_unix_nano: Times) -> Cells:

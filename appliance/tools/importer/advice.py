@@ -248,4 +248,4 @@ def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
         yield f"      gives {counted(outcome.reading_count)} in {outcome.series_count} series{span}{lost}"
         yield from (f"        {line}" for line in outcome.left_out)
     if any(outcome.assumes_utc for _, outcome in solutions):
-        yield "If the times are local ones, add --timezone with their place. Otherwise they count as UTC."
+        yield "If the times are local ones, add --timezone with their place."

@@ -45,6 +45,13 @@ class Repair(NamedTuple):
     counted: float
 
 
+class JumpOutcome(NamedTuple):
+    """Whether a repaired jump has got its correction, and the lines that say so."""
+
+    is_corrected: bool
+    lines: tuple[str, ...]
+
+
 class Mismatch(NamedTuple):
     """The number of hours in which a meter's states do not give Home Assistant's count, and the worst of them."""
 
@@ -87,8 +94,10 @@ def _steps(states: Floats) -> Floats:
     return np.where(is_restart, states[1:], np.diff(states))
 
 
-def correct_jumps(connection: Connection, collected: Collected, repairs: Sequence[Repair]) -> Iterator[str]:
-    """Add a new-meter correction for each repaired jump that lacks one, and yield lines that say so."""
+def correct_jumps(
+    connection: Connection, collected: Collected, repairs: Sequence[Repair]
+) -> Iterator[JumpOutcome]:
+    """Add a new-meter correction for each repaired jump that lacks one, and yield what became of it."""
     jumps: defaultdict[int, dict[Repair, dict[int, float]]] = defaultdict(dict)
     for repair in repairs:
         jumps[repair.series][repair] = {repair.start_ns: repair.state_before}
@@ -105,7 +114,7 @@ def correct_jumps(connection: Connection, collected: Collected, repairs: Sequenc
 
 def _correct(
     connection: Connection, series: CollectedSeries, jump: Repair, values: dict[int, float]
-) -> Iterator[str]:
+) -> Iterator[JumpOutcome]:
     """Correct the largest step among the imported `values` of a jump's span and the stored ones."""
     sensor, metric = series.sensor, series.metric
     corrected_at: list[int] = []
@@ -138,9 +147,10 @@ def _correct(
         request = AddCorrectionRequest(correction=wanted, request_id=abs(at))
         added = connection.call(ADD_CORRECTION, request, is_repeatable=True).correction
     except RaftberryError as error:
-        yield f"  warning: {what} needs a correction, which was not added: {error}"
-        yield "    " + shell_command(
+        command = shell_command(
             "sudo raftberry correction new-meter", sensor, metric, options=["--at", format_time(at)]
         )
+        warning = f"  warning: {what} needs a correction, which was not added: {error}"
+        yield JumpOutcome(False, (warning, f"    {command}"))
     else:
-        yield f"  {what} counts 0; to undo that: raftberry correction delete {added.id}"
+        yield JumpOutcome(True, (f"  {what} counts 0; to undo that: raftberry correction delete {added.id}",))

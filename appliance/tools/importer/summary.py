@@ -23,10 +23,12 @@ from appliance.tools.importer.refusal import listed, option_name, quoted
 from appliance.tools.importer.table.columns import Naming
 from appliance.tools.importer.table.number_times import BY_SIZE, SECONDS_OR_NANO
 from appliance.tools.importer.table.reader import TableReport
+from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.typed_export import TypedReport
 from appliance.tools.importer.workbook import WorkbookReport
 from appliance.tools.importer.writing import Written
+from appliance.tsdb.corrections import Correction
 from appliance.util.plural import counted
 from appliance.util.shell import shell_command
 
@@ -45,7 +47,17 @@ class SourceSummary(Struct, frozen=True):
     bad: tuple[BadCells, ...] = ()
     """The input that --skip-bad has left out."""
 
+    is_doubtful: bool = False
+    """Whether its lines say that readings are left out, or may get a wrong time or series."""
+
+    zone_doubts: tuple[ZoneDoubt, ...] = ()
+    may_be_export: bool = False
+    """Whether it has the columns that `export` writes."""
+
     is_backup: bool = False
+    corrections: tuple[Correction, ...] = ()
+    """Those of a backup, which an import does not add."""
+
     database: DatabaseReport | None = None
     repairs: tuple[Repair, ...] = ()
 

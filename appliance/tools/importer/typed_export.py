@@ -1,4 +1,4 @@
-"""Reads the CSV of `raftberry export --text`, which states the type of each value.
+"""Reads the CSV in which `raftberry export` states the type of each value, as it does if there is text.
 
 Invariant: nothing is guessed or tidied. A text keeps its line ends and zero bytes, and NaN is a value. So this form
 does not go the way of other tables.
@@ -10,6 +10,7 @@ import csv
 import io
 import re
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -20,14 +21,17 @@ from numpy.typing import NDArray
 
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE, ValueType
 from appliance.tools.importer.bad_cells import BadCells
-from appliance.tools.importer.cells import distinct_cells
+from appliance.tools.importer.cells import distinct_cells, group_by_shape
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, open_bytes
+from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, open_bytes, wrong_encoding
 from appliance.tools.importer.refusal import FileRefused, column_label, quoted
 from appliance.tools.importer.table.blocks import Block, Row
+from appliance.tools.importer.table.date_order import order_remedies
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_times import RowTimes
+from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.time_plan import TimePlan
+from appliance.tools.importer.table.written_times import DAY_FIRST, MONTH_FIRST, time_shape
 from appliance.util.plural import counted
 from appliance.util.spreadsheet_text import from_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_in_cell
@@ -55,6 +59,7 @@ class TypedReport(Struct):
 
     bad: BadCells
     row_count: int = 0
+    zone_doubt: ZoneDoubt | None = None
 
 
 def typed_form(path: Path) -> TypedForm | None:
@@ -90,7 +95,8 @@ def read_typed_export(
     """Read a CSV file of `export --text` into `collected`. `on_progress` gets the number of bytes read."""
     reader = _Reader(collected, options)
     with open_bytes(path) as (content, raw):
-        rows = _rows(io.TextIOWrapper(content, "utf-8-sig", newline=""), form.separator)
+        text = io.TextIOWrapper(content, options.encoding or "utf-8-sig", newline="")
+        rows = _rows(text, form.separator, partial(wrong_encoding, path, options.encoding))
         header = [row for _, row in islice(rows, 3 if form.is_wide else 1)]
         width = len(header[0])
         if form.is_wide:
@@ -103,7 +109,7 @@ def read_typed_export(
     return reader.report
 
 
-def _rows(text: io.TextIOWrapper, separator: str) -> Iterator[Row]:
+def _rows(text: io.TextIOWrapper, separator: str, undecodable: Callable[[], FileRefused]) -> Iterator[Row]:
     csv.field_size_limit(LINE_CHARACTERS_MAX)
     lines = iter(lambda: text.readline(WIDE_HEADER_BYTES_MAX), "")
     reader = csv.reader(lines, delimiter=separator, strict=True)
@@ -113,8 +119,8 @@ def _rows(text: io.TextIOWrapper, separator: str) -> Iterator[Row]:
                 yield reader.line_num, row
     except csv.Error as error:
         raise FileRefused(f"line {reader.line_num}: {error}: the file is cut off or was changed") from error
-    except UnicodeDecodeError as error:
-        raise FileRefused(f"it is not UTF-8, as an export is: {error}") from error
+    except UnicodeError as error:
+        raise undecodable() from error
     finally:
         # The wrapper would close the file when it is freed.
         if not text.closed:
@@ -128,9 +134,8 @@ class _Reader:
         self.report = TypedReport(BadCells(skips=options.skips_bad_cells))
         self._collected = collected
         self._options = options
-        self._times = RowTimes(
-            TimePlan((0,), zone=options.zone), column_label("time"), self.report.bad, may_have_remarks=False
-        )
+        plan = TimePlan((0,), order=options.dates or DAY_FIRST, zone=options.zone, zone_source="--timezone")
+        self._times = RowTimes(plan, column_label("time"), self.report.bad, may_have_remarks=False)
         self._series: dict[tuple[str, str, str], int] = {}
         self._names: dict[int, tuple[str, str]] = {}
         """The names that each series has in the file."""
@@ -211,7 +216,10 @@ class _Reader:
         # The shapes of cells are found in one text, in which zero bytes part them.
         cells = distinct_cells([row[0].replace("\0", "\ufffd") for _, row in rows])
         block = Block([cells], [line for line, _ in rows])
+        if not self._options.dates:
+            _check_date_order(cells.cells)
         times, is_good = self._times.read(block, sources)
+        self.report.zone_doubt = self._times.zone_check.doubt
         self.report.row_count += int(is_good.sum())
         return [time if good else None for time, good in zip(times.tolist(), is_good.tolist(), strict=True)]
 
@@ -225,6 +233,16 @@ class _Reader:
                 self.report.bad.refuse(line, f"{quoted(cell)} is no {value_type.value} of 64 bits")
         for value_type, readings in found.items():
             self._collected.add_rows(readings, value_type)
+
+
+def _check_date_order(cells: list[str]) -> None:
+    """Refuse dates such as 1/5/2026, which a spreadsheet puts in the place of the export's."""
+    for group in group_by_shape(cells):
+        shape = time_shape(group.shape)
+        if shape and shape.needs_order and not shape.has_dots:
+            raise FileRefused(
+                f"{quoted(group.cells[0])}: day or month first?", *order_remedies(DAY_FIRST, MONTH_FIRST)
+            )
 
 
 def _complaint(sensor: str, metric: str, kind: str) -> str:

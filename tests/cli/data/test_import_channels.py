@@ -6,7 +6,7 @@ from itertools import zip_longest
 import pytest
 from click.testing import CliRunner
 
-from appliance.cli.data.import_command import import_files
+from appliance.cli.data.importing.command import import_files
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
 

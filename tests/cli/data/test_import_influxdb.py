@@ -11,7 +11,6 @@ from threading import Thread
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-import grpc
 import pytest
 
 from tests.cli.conftest import Raftberry
@@ -242,12 +241,3 @@ def test_the_counts_match_only_if_all_is_stored(
     result = raftberry("import", influxdb.url, "--yes")
     assert (result.status, words in result.err, "counts match" in result.err) == (status, True, False)
     assert node.series
-
-
-def test_an_older_node_gets_the_readings_without_origins(
-    raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode
-) -> None:
-    node.answers |= dict.fromkeys(("ListDatabases", "AddOrigins"), grpc.StatusCode.UNIMPLEMENTED)
-    result = raftberry("import", influxdb.url, "--yes")
-    assert (result.status, node.series) == (0, SERIES)
-    assert "import again when all are upgraded" in result.err

@@ -210,5 +210,6 @@ def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_
 
 
 def test_the_command_does_not_load_the_library_before_it_meets_a_workbook() -> None:
-    code = "import sys, appliance.cli.data.import_command; sys.exit('openpyxl' in sys.modules)"
+    code = "import sys, appliance.cli.data.importing.command\n"
+    code += "sys.exit(bool({'openpyxl', 'appliance.state'} & {*sys.modules}))"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from appliance.limits import MESSAGE_BYTES_MAX, SERIES_MAX, TEXT_BYTES_MAX
 from appliance.names.origins import FieldType, Origin
@@ -139,7 +138,7 @@ def test_an_export_is_read_back_equal(
     assert raftberry("import", file, *zone).status == 0
     assert (stored.series, stored.texts) == before
     stored.store("a", "state", {NOON: "another"})
-    assert raftberry("import", file, *zone).out.endswith(" 1 written now\n")
+    assert raftberry("import", file, *zone, "--yes").out.endswith(" 1 written now\n")
 
 
 HEADER = "time,sensor,metric,value,value_type\n"
@@ -155,7 +154,9 @@ def test_many_long_texts_fit_into_messages_and_longer_ones_are_counted(
     (tmp_path / "a.csv").write_text(
         f"{HEADER}{''.join(rows)}2026-01-02,a,b,{'x' * (TEXT_BYTES_MAX + 1)},text\n"
     )
-    assert "1 text left out" in raftberry("import", str(tmp_path / "a.csv")).err
+    assert raftberry("import", str(tmp_path / "a.csv")).status
+    assert not node.texts
+    assert "1 text left out" in raftberry("import", str(tmp_path / "a.csv"), "--yes").err
     assert node.texts == {("a", "b"): texts}
 
 
@@ -174,22 +175,3 @@ def test_series_of_text_count_towards_their_own_limit(raftberry: Raftberry, node
     assert "series of text, and this would add 3" in raftberry("import", str(tmp_path / "history.csv")).err
     node.status["text_series_count"] -= 1
     assert raftberry("import", str(tmp_path / "history.csv")).status == 0
-
-
-def test_an_import_waits_for_a_new_cluster_to_take_text(raftberry: Raftberry, node, tmp_path: Path) -> None:
-    node.node.other_fields.append(
-        lambda status: replace(status, stores_text=node.calls.count("GetStatus") > 1)
-    )
-    (tmp_path / "history.csv").write_text(HISTORY)
-    assert "left out" not in raftberry("import", str(tmp_path / "history.csv")).err
-    assert len(node.texts) == 3
-
-
-def test_an_earlier_version_gets_the_numbers_and_the_user_a_warning(
-    raftberry: Raftberry, node: ServedNode, tmp_path: Path
-) -> None:
-    node.status["stores_text"] = None
-    (tmp_path / "history.csv").write_text(HISTORY)
-    result = raftberry("import", str(tmp_path / "history.csv"))
-    assert (result.status, "3 texts are left out" in result.err) == (0, True)
-    assert (node.series, node.texts) == ({("sensor.t", "state"): {NOON: 21.5}}, {})

@@ -24,6 +24,7 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_sources import Origins, RowSources
 from appliance.tools.importer.table.row_times import RowTimes
 from appliance.tools.importer.table.short_rows import ShortRows
+from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.table.time_plan import is_no_reading
 from appliance.util.plural import counted
@@ -50,6 +51,9 @@ class Converter:
         self.plan = plan
         self.row_count = 0
         self.bad = bad
+        self.is_doubtful = False
+        """Whether `finish` has found that a series may mix devices."""
+
         self._options = options
         self._collected = collected
         self._sources = RowSources(
@@ -161,10 +165,15 @@ class Converter:
         if len(rows):
             self._collected.add_texts(series, times[rows], Distinct(cells.cells, cells.rows[rows]).by_row())
 
+    def zone_doubts(self) -> list[ZoneDoubt]:
+        return [doubt] if (doubt := self._times.zone_check.doubt) else []
+
     def finish(self) -> tuple[str, ...]:
         """Run the checks that need all rows, and return notes for the user, some of them "". Raises FileRefused."""
+        mixed = self._devices.finish()
+        self.is_doubtful = bool(mixed)
         return (
-            *self._devices.finish(),
+            *mixed,
             self._sources.check_spans(),
             self._short_rows.note(),
             self._times.bare_date_note() if self.plan.layout.form is TableForm.OTHER else "",
@@ -179,7 +188,7 @@ class ChannelConverter:
     def __init__(self, plan: TablePlan, file: FileImport) -> None:
         self.plan = plan
         self.row_count = 0
-        # Releases imported such files whatever the further columns of times held, so these refuse none.
+        self._skips_bad = file.options.skips_bad_cells
         self.bad_times = BadCells(skips=True)
         self._untimed = BadCells(skips=True)
         self._converters = [
@@ -205,6 +214,15 @@ class ChannelConverter:
                 converter.add(block)
             elif has_time.any():
                 converter.add(_channel_rows(block, plan, np.flatnonzero(has_time)))
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether rows are left out unasked, or a channel is doubtful."""
+        loses_rows = bool(self.bad_times.count or self._untimed.count) and not self._skips_bad
+        return loses_rows or any(converter.is_doubtful for converter in self._converters)
+
+    def zone_doubts(self) -> list[ZoneDoubt]:
+        return [doubt for converter in self._converters for doubt in converter.zone_doubts()]
 
     def finish(self) -> Iterator[str]:
         for converter in self._converters:

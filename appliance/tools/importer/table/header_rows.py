@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from itertools import accumulate, takewhile, zip_longest
+from itertools import takewhile, zip_longest
 from typing import Final
 
 from appliance.tools.importer.units_of_measure import known_unit, spells_unit
@@ -198,7 +198,8 @@ def told_apart(
         if is_above:
             # A merged cell has its text in its first column only.
             parts[time_index] = ""
-            parts = list(accumulate(parts, lambda before, cell: cell or before))
+            for index in range(1, len(parts)):
+                parts[index] = parts[index] or parts[index - 1]
         if units_in(row) or holds_units(row, names):
             continue
         longer = [

@@ -42,6 +42,7 @@ from appliance.tools.importer.table.layout import (
     split_beginning,
 )
 from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.survey import Survey, TablePlan
 from appliance.util.plural import counted
 
@@ -89,6 +90,11 @@ class TableReport(Struct, frozen=True):
 
     notes: tuple[str, ...]
     """Further things that the user should know."""
+
+    is_doubtful: bool
+    """Whether a note says that readings are left out, or may get a wrong time or series."""
+
+    zone_doubts: tuple[ZoneDoubt, ...]
 
 
 def read_table(
@@ -162,7 +168,7 @@ def _read_optional(source: _TableFile, collected: Collected) -> TableReport:
     except FileRefused:
         raise refusal from None
     note = f"warning: {listed(map(quoted, sorted(source.optional_names)))} cannot be read: {refusal}"
-    return replace(report, notes=(*report.notes, note))
+    return replace(report, notes=(*report.notes, note), is_doubtful=True)
 
 
 def _read_channels(source: _TableFile, collected: Collected) -> TableReport:
@@ -252,7 +258,7 @@ class _TableReader:
             ) from None
         if second := self._second_table():
             note = f"warning: {second}, and is merged with the first: if it is another device's, make a file of each"
-            return replace(report, notes=(*report.notes, note))
+            return replace(report, notes=(*report.notes, note), is_doubtful=True)
         return report
 
     def _second_table(self) -> str:
@@ -292,6 +298,8 @@ class _TableReader:
             conversion.bad,
             tuple(converter.bad_times for converter in converters if isinstance(converter, ChannelConverter)),
             tuple(filter(None, notes)),
+            any(plan.is_doubtful for plan in plans.values()) or any(one.is_doubtful for one in converters),
+            tuple(doubt for converter in converters for doubt in converter.zone_doubts()),
         )
 
     def _open(self) -> AbstractContextManager[OpenText]:

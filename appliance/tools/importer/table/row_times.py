@@ -21,6 +21,7 @@ from appliance.tools.importer.table.number_times import (
     number_remedies,
     read_number_times,
 )
+from appliance.tools.importer.table.stated_zone import ZoneCheck
 from appliance.tools.importer.table.time_plan import END_TIMES, TimePlan
 from appliance.tools.importer.table.written_times import DATE_ORDERS, Times, is_date, read_times, time_shape
 from appliance.tools.importer.table.zones import WallClock, parse_zone, zone_remedies
@@ -79,6 +80,7 @@ class RowTimes:
         self._where = where
         self._bad = bad
         self._clock = WallClock(plan.zone)
+        self.zone_check = ZoneCheck(plan.abbreviation, assumes_utc=plan.assumes_utc)
 
     def read(self, block: Block, sources: NDArray[np.intp]) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
         """Parse each row's time to Unix nanoseconds, and return them with a mask of the valid ones.
@@ -117,6 +119,7 @@ class RowTimes:
             times += DAY_NS * _days_after(block.columns[indexes[-1]], block.columns[self._plan.dated_clock])
         is_valid = is_good[cells.rows]
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
+        self.zone_check.add(times[rows])
         if self._plan.counts_hours:
             times[rows] = self._add_hours(times[rows], rows, block)
         elif len(rows):

@@ -1,6 +1,6 @@
 """Finds the time zone that a file states above its readings, or abbreviates in the heading of its times.
 
-Pure functions on stripped cells.
+Invariant: local times whose zone stays open are noticed, so that the command can ask.
 """
 
 from __future__ import annotations
@@ -10,9 +10,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.refusal import quoted
 from appliance.tools.importer.table.blocks import Row
-from appliance.tools.importer.table.zones import Zone, offset_text, parse_zone
+from appliance.tools.importer.table.zones import WallClock, Zone, offset_text, parse_zone
 
 PLACE: Final = re.compile(
     r"\b(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)(?:/[A-Za-z_-]+){1,2}"
@@ -37,8 +41,14 @@ _OFFSETS: Final = {
 }  # fmt: skip
 """The abbreviations with one meaning. The zone database lacks most local ones, and changes with its releases."""
 
-_WINTER_TIMES: Final = frozenset(("AKST", "MST", "EST", "WET", "CET", "MEZ", "EET", "ACST", "AEST", "NZST"))
-"""People also write these for a clock that changes to summer time."""
+_SEASONS: Final = {
+    "America/Adak": "HDT", "America/Anchorage": "AKST AKDT", "America/Los_Angeles": "PDT",
+    "America/Denver": "MST MDT", "America/New_York": "EST EDT", "America/Halifax": "ADT", "America/St_Johns": "NDT",
+    "Europe/Lisbon": "WET WEST", "Europe/Berlin": "CET MEZ CEST MESZ", "Europe/Athens": "EET EEST",
+    "Asia/Jerusalem": "IDT", "Australia/Adelaide": "ACST ACDT", "Australia/Sydney": "AEST AEDT",
+    "Pacific/Auckland": "NZST NZDT",
+}  # fmt: skip
+"""The abbreviations that hold for part of the year, by a place that has them. People also write them all year."""
 
 _AMBIGUOUS: Final = frozenset(("AST", "BST", "CDT", "CST", "GST", "IST", "NST", "PST", "SST"))
 """Each is used in several parts of the world, such as PST in California and in the Philippines."""
@@ -120,19 +130,10 @@ class Abbreviation(NamedTuple):
     zone: Zone | None
 
     @property
-    def warning(self) -> str:
-        """The doubt that remains without --timezone, or an empty text."""
-        if self.zone is None:
-            return (
-                f"warning: {self.text} in column {quoted(self.column)} names no single time zone that is known, so "
-                "the times count as UTC; give the zone with --timezone, as in Europe/Rome or +01:00"
-            )
-        if self.zone.name in _WINTER_TIMES:
-            return (
-                f"warning: {self.zone.name} counts as UTC{_OFFSETS[self.zone.name]} all year; if the clock changed to "
-                "summer time, give the place with --timezone, as in Europe/Rome"
-            )
-        return ""
+    def place(self) -> Zone | None:
+        """A place whose clocks show this abbreviation for part of the year. None if it holds all year."""
+        places = (place for place, words in _SEASONS.items() if self.text.upper() in words.split())
+        return next(map(parse_zone, places), None)
 
 
 def find_abbreviation(names: Sequence[str]) -> Abbreviation | None:
@@ -153,3 +154,49 @@ def find_abbreviation(names: Sequence[str]) -> Abbreviation | None:
     if len(found) > 1 or upper not in _OFFSETS or (upper in _ALSO_WORDS and word != upper):
         return Abbreviation(column, "/".join(found), None)
     return Abbreviation(column, word, Zone(upper, parse_zone(_OFFSETS[upper]).rule))
+
+
+class ZoneDoubt(NamedTuple):
+    """Why the zone of a file's times is open."""
+
+    reason: str
+    is_unnamed: bool = False
+    """Whether the file says nothing of a zone. On a machine in UTC, that leaves no doubt."""
+
+    choices: tuple[str, ...] = ()
+    """The likely values of --timezone, if the file suggests any."""
+
+
+class ZoneCheck:
+    """Compares the local times of a table with what is known of their zone, block by block."""
+
+    def __init__(self, abbreviation: Abbreviation | None, *, assumes_utc: bool) -> None:
+        self.doubt: ZoneDoubt | None = None
+        self._abbreviation = abbreviation
+        self._assumes_utc = assumes_utc
+        place = abbreviation.place if abbreviation else None
+        self._seasons = WallClock(place) if place else None
+
+    def add(self, wall: NDArray[np.int64]) -> None:
+        """Take the times of a block that name no zone."""
+        if self.doubt is None and len(wall):
+            self.doubt = self._doubt_of(wall)
+
+    def _doubt_of(self, wall: NDArray[np.int64]) -> ZoneDoubt | None:
+        found = self._abbreviation
+        if found is None:
+            return ZoneDoubt("its times name no time zone", is_unnamed=True) if self._assumes_utc else None
+        heading = f"{found.text} in column {quoted(found.column)}"
+        if found.zone is None:
+            return ZoneDoubt(f"{heading} names no single time zone that is known")
+        offset_ns = found.zone.fixed_ns
+        if self._seasons is None or offset_ns is None:
+            return None
+        unfit = wall[~self._seasons.has_offset(wall, offset_ns)]
+        if not len(unfit):
+            return None
+        day = np.datetime64(int(unfit[0]), "ns").astype("datetime64[D]")
+        return ZoneDoubt(
+            f"{heading} does not fit {day}, unless the clock never changes",
+            choices=(self._seasons.zone.name, offset_text(offset_ns // SECOND_NS)),
+        )

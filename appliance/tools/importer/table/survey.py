@@ -89,6 +89,9 @@ class TablePlan(Struct, frozen=True):
     """A doubt that the user should know of."""
 
     first_row: tuple[str, ...] = ()
+    is_doubtful: bool = False
+    """Whether the note says that readings are left out, or may get wrong times."""
+
     remedies: tuple[Remedy, ...] = ()
     """Options that leave out the columns that may belong to other times."""
 
@@ -327,7 +330,8 @@ class Survey:
             for column in columns.values
             if is_clock(shapes_of([names[column.column_index]])[0])
         ]
-        if times.has_only_dates and len(clock_names) > 1:
+        has_clock_names = times.has_only_dates and len(clock_names) > 1
+        if has_clock_names:
             notes.append(
                 f"warning: {len(clock_names)} columns are named like times of day, such as {quoted(clock_names[0])}. "
                 "Each becomes a series, with its readings at 00:00. No option joins them: for one series, rearrange "
@@ -349,7 +353,11 @@ class Survey:
                 f"warning: {quoted(self._first_row[times.columns[-1]])} is read as a time and its offset from UTC; "
                 "a period needs a --time-format that ends in %H:%M-%H:%M"
             )
-        return replace(plan, note="; ".join(filter(None, dict.fromkeys(notes))))
+        loses_rows = (
+            bool(self._untimed_count or self._layout.unread_rows) and not self._options.skips_bad_cells
+        )
+        is_doubtful = bool(doubt or noted) or loses_rows or has_clock_names or plan.may_have_periods
+        return replace(plan, note="; ".join(filter(None, dict.fromkeys(notes))), is_doubtful=is_doubtful)
 
     def _check_no_further_table(self, times: TimePlan) -> None:
         names = self._layout.names
@@ -390,7 +398,7 @@ class Survey:
                     self._layout, self._stats, channel.times, whole.times, order, self._options
                 )
             except FileRefused as refusal:
-                # Releases took the files whose header shows no second table.
+                # Unless the header shows a second table, these times may be notes.
                 if not may_be_note and (self._layout.names, channel.times) not in self._options.table_times:
                     raise
                 unfit[self._layout.names, channel.times] = refusal
@@ -399,7 +407,7 @@ class Survey:
                 self._layout,
                 times,
                 columns,
-                "; ".join(filter(None, (note, times.abbreviation and times.abbreviation.warning))),
+                note,
                 self._first_row,
                 channel_number=number,
                 may_be_note=may_be_note,

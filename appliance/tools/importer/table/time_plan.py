@@ -103,6 +103,11 @@ class TimePlan(Struct, frozen=True):
     abbreviation: Abbreviation | None = None
     """The heading's abbreviation of a zone, if neither --timezone nor the file names the zone in another way."""
 
+    @property
+    def assumes_utc(self) -> bool:
+        """Whether nothing names the zone of local times."""
+        return self.zone is UTC_ZONE and self.zone_source == "--timezone"
+
 
 def is_no_reading(cell: str) -> bool:
     """Return whether a time cell marks its row as no data: it is empty, a comment, or a word such as `total`."""
@@ -273,9 +278,8 @@ def _plan_by_format(
 
 
 def _with_abbreviation(plan: TimePlan, names: Sequence[str]) -> TimePlan:
-    """Let an abbreviation in the headings replace the default zone. It is the weakest evidence, and refuses nothing."""
-    is_default = plan.zone is UTC_ZONE and plan.zone_source == "--timezone"
-    if not is_default or (found := find_abbreviation(names)) is None:
+    """Let an abbreviation in the headings replace the default zone. It is the weakest evidence: see ZoneCheck."""
+    if not plan.assumes_utc or (found := find_abbreviation(names)) is None:
         return plan
     if found.zone is None:
         return replace(plan, abbreviation=found)
@@ -442,9 +446,7 @@ def _continues_header(line: int, table: TableStats) -> bool:
 
 
 def zone_note(layout: Layout, plan: TimePlan, options: ImportOptions) -> str:
-    """Return a note if the heading of the times leaves a doubt about their zone, or gives another than --timezone."""
-    if plan.abbreviation:
-        return plan.abbreviation.warning
+    """Return a note if the heading of the times gives another zone than --timezone."""
     zone, source = _zone_of([layout.names[index] for index in plan.columns], None, ImportOptions())
     if (
         not plan.zone_source

@@ -131,6 +131,12 @@ class WallClock(Struct):
         first, second = self._offsets_of(wall)
         return first > second
 
+    def has_offset(self, wall: NDArray[np.int64], offset_ns: int) -> NDArray[np.bool_]:
+        """Return a mask of the local times at which the clock may have this offset from UTC."""
+        first, second = self._offsets_of(wall)
+        fits: NDArray[np.bool_] = (first == offset_ns) | (second == offset_ns)
+        return fits
+
     def first_utc(self, wall: NDArray[np.int64]) -> NDArray[np.int64]:
         """Convert local times to Unix nanoseconds. A time that occurs twice gets its first occurrence."""
         return wall - self._offsets_of(wall)[0]

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import pytest
 
-from appliance.cli.data.import_advice import Adviser
-from appliance.cli.data.import_source import OpenFile
+from appliance.cli.data.importing.advice import Adviser
+from appliance.cli.data.importing.source import OpenFile
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, check_is_text
 from appliance.tools.importer.refusal import FileRefused

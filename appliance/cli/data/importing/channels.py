@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from appliance.cli.data.import_source import OpenSource, read_source
+from appliance.cli.data.importing.source import OpenSource, read_source
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflict_check import are_slips_of_channels, repeating_times
 from appliance.tools.importer.refusal import FileRefused
@@ -26,7 +26,7 @@ class Parsed(NamedTuple):
     summaries: list[SourceSummary]
     options: ImportOptions
     has_slips: bool = False
-    """Whether only further channels have two values for a time. Releases took such files, so it is no refusal."""
+    """Whether only further channels have two values for a time. That gets a question, and no refusal."""
 
 
 @contextmanager

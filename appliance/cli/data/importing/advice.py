@@ -11,8 +11,8 @@ from functools import partial
 from msgspec import Struct
 
 from appliance.cli.common import note
-from appliance.cli.data.import_channels import Parsed, resolving_channels
-from appliance.cli.data.import_source import OpenFile, OpenSource, read_source, source_name
+from appliance.cli.data.importing.channels import Parsed, resolving_channels
+from appliance.cli.data.importing.source import OpenFile, OpenSource, read_source, source_name
 from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
 from appliance.tools.importer.bad_cells import LISTED_MAX
@@ -21,7 +21,6 @@ from appliance.tools.importer.conflict_check import Conflicting, check_conflicts
 from appliance.tools.importer.refusal import FileRefused, Remedy
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.survey import TablePlan
-from appliance.tools.importer.table.zones import UTC_ZONE
 
 
 class Adviser(Struct, frozen=True):
@@ -116,7 +115,7 @@ class Adviser(Struct, frozen=True):
                 + sum(rows.count for rows in bad)
                 + len(unread)
                 + sum(count for _, count in untimed),
-                options.zone is UTC_ZONE and any(plan.times.zone_source == "--timezone" for plan in tables),
+                any(plan.times.assumes_utc for plan in tables),
                 tuple(remedy for plan in tables for remedy in plan.remedies),
                 loses_readings,
                 (

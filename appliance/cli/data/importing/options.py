@@ -16,7 +16,7 @@ from appliance.tools.importer.time_format import compile_format
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
-def _parse_file_zone(value: str | Zone) -> Zone:
+def parse_file_zone(value: str | Zone) -> Zone:
     """Parse a place such as Europe/Rome, or an offset such as +01:00. Raises ValueError."""
     # Only the default is UTC_ZONE itself, so `--timezone UTC` overrides a zone that a file states.
     return value if isinstance(value, Zone) else replace(parse_zone(value))
@@ -69,9 +69,9 @@ _OPTIONS: Final = (
         "--timezone",
         "zone",
         default=UTC_ZONE,
-        type=_parse_file_zone,
+        type=parse_file_zone,
         metavar="ZONE",
-        help="Time zone of times without one, such as Europe/Rome or +01:00.  [default: UTC]",
+        help="Time zone of times without one, such as Europe/Rome or +01:00. Needed outside UTC.",
     ),
     click.option(
         "--decimal",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import shutil
 import sys
@@ -14,9 +15,9 @@ from typing import Final
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.node.recovery.backup_magic import is_backup
-from appliance.tools.importer.backup import read_backup
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history
@@ -35,14 +36,17 @@ from appliance.tools.importer.summary import (
     describe_workbook,
 )
 from appliance.tools.importer.table.number_times import WALL_UNITS
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import PLAIN_FORM, ImportOptions
 from appliance.tools.importer.table.reader import read_table
+from appliance.tools.importer.table.zones import UTC_ZONE, Zone
 from appliance.tools.importer.typed_export import TypedForm, read_typed_export, typed_form
 from appliance.tools.importer.workbook import read_workbook
 from appliance.tools.lost_corrections import describe_lost
 
 STANDARD_INPUT: Final = Path("-")
 PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
+
+_EXPORT_HEADERS: Final = (PLAIN_FORM, ("time", "sensor", "metric", "value"))
 
 ImportSource = Path | Database
 
@@ -78,6 +82,8 @@ class OpenFile(Struct, frozen=True):
 
     named: Path
     path: Path
+    zone: Zone | None = None
+    """The user's answer, if the file does not settle its time zone."""
 
 
 OpenSource = OpenFile | Database
@@ -91,6 +97,8 @@ def read_source(
     try:
         if isinstance(source, Database):
             return _read_influxdb(source, collected, options, policy)
+        if source.zone and options.zone is UTC_ZONE:
+            options = replace(options, zone=source.zone)
         summary = _read_file(source.named, source.path, collected, options, policy)
         bad = next((cells for cells in summary.bad if cells.count), None)
         if bad and collected.understood_count == count:
@@ -180,6 +188,9 @@ def _read_file(
         tuple(describe_file(source_name(file), report)),
         report.plans,
         (report.bad, *report.bad_channel_times),
+        report.is_doubtful,
+        report.zone_doubts,
+        any(plan.layout.sensors or plan.layout.names in _EXPORT_HEADERS for plan in report.plans),
     )
 
 
@@ -189,7 +200,10 @@ def _read_backup(
     """Read the readings and roll-ups of a Raftberry backup into `collected`. Options for tables are rejected."""
     if policy or options.has_other_than():
         raise FileRefused("a backup names its series and times itself: leave out the options for tables")
-    count, corrections = read_backup(path, collected)
+    # Its reader loads the whole node, which takes longer than the import of a small table.
+    count, corrections = importlib.import_module("appliance.tools.importer.backup").read_backup(
+        path, collected
+    )
     return SourceSummary(
         count,
         (
@@ -197,6 +211,7 @@ def _read_backup(
             *describe_lost(corrections),
         ),
         is_backup=True,
+        corrections=tuple(corrections),
     )
 
 
@@ -204,13 +219,20 @@ def _read_typed_export(
     path: Path, form: TypedForm, name: str, collected: Collected, options: ImportOptions
 ) -> SourceSummary:
     """Read a CSV file that `export --text` wrote into `collected`. Most options for tables are rejected."""
-    if options.has_other_than("sensor", "metric", "zone", "skips_bad_cells"):
+    if options.has_other_than("sensor", "metric", "zone", "dates", "encoding", "skips_bad_cells"):
         raise FileRefused(
-            "it states its columns and types itself: of the options for tables it takes --timezone and --skip-bad"
+            "it states its columns and types itself: of the options for tables it takes --timezone, --dates, "
+            "--encoding and --skip-bad"
         )
     with _progress_bar(name, path) as show:
         report = read_typed_export(path, form, collected, options, show)
-    return SourceSummary(report.row_count, tuple(describe_typed_export(name, report)), bad=(report.bad,))
+    return SourceSummary(
+        report.row_count,
+        tuple(describe_typed_export(name, report)),
+        bad=(report.bad,),
+        zone_doubts=(report.zone_doubt,) if report.zone_doubt else (),
+        may_be_export=True,
+    )
 
 
 def _read_workbook(
@@ -232,6 +254,8 @@ def _read_workbook(
         tuple(describe_workbook(name, report)),
         plans,
         tuple(bad for table in report.tables.values() for bad in (table.bad, *table.bad_channel_times)),
+        any(table.is_doubtful for table in report.tables.values()),
+        tuple(doubt for table in report.tables.values() for doubt in table.zone_doubts),
     )
 
 
@@ -267,7 +291,10 @@ def _read_lines(
         )
     bad = BadCells(options.skips_bad_cells, report.unreadable_count, [report.first_unreadable])
     return SourceSummary(
-        report.reading_count + report.text_count, tuple(describe_lines(name, report)), bad=(bad,)
+        report.reading_count + report.text_count,
+        tuple(describe_lines(name, report)),
+        bad=(bad,),
+        is_doubtful=bool(report.left_out_text_count),
     )
 
 

@@ -6,12 +6,13 @@ columns (see unit_suffixes.py) is repeated without them.
 
 from __future__ import annotations
 
+import importlib
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import cache, partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
 import click
@@ -20,28 +21,41 @@ from msgspec.structs import replace
 
 from appliance.cli.common import note
 from appliance.cli.connecting import pass_connection
-from appliance.cli.data.import_advice import Adviser
-from appliance.cli.data.import_channels import Parsed, resolving_channels
-from appliance.cli.data.import_options import reading_options
-from appliance.cli.data.import_retention import RollUpCheck, add_zones, find_dropped, read_policies, zones_of
-from appliance.cli.data.import_source import (
+from appliance.cli.data.importing.advice import Adviser
+from appliance.cli.data.importing.channels import Parsed, resolving_channels
+from appliance.cli.data.importing.options import reading_options
+from appliance.cli.data.importing.retention import add_zones, find_dropped, zones_of
+from appliance.cli.data.importing.source import (
     ImportSource,
+    OpenFile,
     OpenSource,
     SourceType,
     open_source,
     read_source,
     source_name,
 )
+from appliance.cli.data.importing.zone import ask_zone, open_doubt
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
 from appliance.names.buckets import Separated
 from appliance.names.roll_ups import format_width
+from appliance.rpc.methods import LIST_POLICIES
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.conflict_check import Conflicting, check_conflicts, conflict_remedies
+from appliance.tools.importer.conflict_check import (
+    Conflicting,
+    are_corrections,
+    check_conflicts,
+    conflict_remedies,
+)
 from appliance.tools.importer.home_assistant_meters import correct_jumps
-from appliance.tools.importer.origins import describe_buckets, read_separated, write_origins
-from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.origins import (
+    describe_buckets,
+    has_shared_series,
+    read_separated,
+    write_origins,
+)
+from appliance.tools.importer.refusal import FileRefused, listed
 from appliance.tools.importer.summary import (
     SourceSummary,
     describe_changes,
@@ -50,9 +64,15 @@ from appliance.tools.importer.summary import (
     describe_series,
 )
 from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.zones import Zone
 from appliance.tools.importer.writing import ImportWriter
+from appliance.tools.lost_corrections import lacks_any
 from appliance.util.plural import counted
+from raftberry.v1.policy_pb2 import ListPoliciesRequest
 from raftberry_grpc.connection import Connection
+
+if TYPE_CHECKING:
+    from appliance.cli.data.importing.roll_ups import RollUpCheck
 
 
 @click.command("import")
@@ -76,7 +96,7 @@ from raftberry_grpc.connection import Connection
 @click.option(
     "--yes",
     is_flag=True,
-    help="Do not ask before writing several series, replacing values, or writing what retention will delete.",
+    help="Do not ask, even if stored values are replaced or readings of the file are lost.",
 )
 @click.option(
     "--again",
@@ -111,7 +131,8 @@ def import_files(
     password in INFLUX_PASSWORD.
 
     If a file is ambiguous, the command refuses it and names the options with which a dry run succeeds. After an
-    interruption, run it again, and it writes the missing readings. It warns before it replaces a stored value.
+    interruption, run it again, and it writes the missing readings. It asks before it replaces a
+    stored value or loses a reading, and without a terminal it needs --yes for that.
 
     \b
     Example: raftberry import kitchen.csv --sensor kitchen --metric temperature
@@ -124,16 +145,33 @@ def import_files(
         # Standard input can be copied only once.
         source_at = cache(lambda index: copies.enter_context(open_source(files[index])))
         command = _Command(connection, files, source_at, copies.close, policy, dry_run, yes, again)
-        with closing(Collected(prefix, start, separated)) as collected:
-            try:
-                _import(command, collected, options)
-                return
-            except (FileRefused, PermissionDenied, SeriesLimitReached) as error:
-                if not _may_blame_optional(collected, error):
-                    raise
-                warning = f"warning: the columns with an unknown unit are left out, because {error}"
-        with closing(Collected(prefix, start, separated)) as collected:
-            _import(command, collected, replace(options, skips_optional_columns=True), warning)
+        zones: dict[int, Zone] = {}
+        warning = ""
+        while True:
+            with closing(Collected(prefix, start, separated)) as collected:
+                try:
+                    sources, parsed = _parse_files(command, collected, options, zones)
+                    if answers := _ask_zones(files, parsed):
+                        zones |= answers
+                        continue
+                    _import(command, sources, parsed, warning)
+                    return
+                except (FileRefused, PermissionDenied, SeriesLimitReached) as error:
+                    if options.skips_optional_columns or not _may_blame_optional(collected, error):
+                        raise
+                    warning = f"warning: the columns with an unknown unit are left out, because {error}"
+                    options = replace(options, skips_optional_columns=True)
+
+
+def _ask_zones(files: Sequence[ImportSource], parsed: Parsed) -> dict[int, Zone]:
+    """Ask for the zone of each file that leaves it open, once for each doubt. Return the answers by file index."""
+    doubts = {index: open_doubt(summary.zone_doubts) for index, summary in enumerate(parsed.summaries)}
+    answers: dict[int, Zone] = {}
+    for doubt in dict.fromkeys(filter(None, doubts.values())):
+        indexes = [index for index in doubts if doubts[index] == doubt]
+        zone = ask_zone(listed(source_name(files[index]) for index in indexes), doubt)
+        answers |= dict.fromkeys(indexes, zone)
+    return answers
 
 
 def _may_blame_optional(collected: Collected, error: RaftberryError) -> bool:
@@ -158,10 +196,9 @@ class _Command(Struct, frozen=True):
     again: bool
 
 
-def _import(command: _Command, collected: Collected, options: ImportOptions, warning: str = "") -> None:
-    """Parse all files, compare their readings with the stored ones, and write those that are missing."""
-    connection = command.connection
-    sources, parsed = _parse_files(command, collected, options)
+def _import(command: _Command, sources: Sequence[OpenSource], parsed: Parsed, warning: str) -> None:
+    """Compare the readings of all files with the stored ones, and write those that are missing."""
+    connection, collected = command.connection, parsed.collected
     # Reading may take long. Later calls connect anew, and so find a node that is up by then.
     connection.close()
     # A backup is older than what the cluster has stored since.
@@ -187,26 +224,70 @@ def _import(command: _Command, collected: Collected, options: ImportOptions, war
             on_trouble=note,
         )
         has_changes = _compare_with_stored(parsed.collected, writer, keeps_stored=keeps_stored)
-        may_ask = not command.yes and sys.stdin is not None and sys.stdin.isatty()
-        question = _question(parsed.collected, writer, keeps_stored=keeps_stored) if may_ask else ""
-        has_warned = has_changes or has_bucket_notes or bool(warning)
-        dropped_count = _confirm_and_add_zones(
-            connection, parsed.collected, writer, question, has_warned=has_warned
+        consent = _Consent(
+            command.yes,
+            _question(parsed.collected, writer, keeps_stored=keeps_stored),
+            writes_any=writer.counts.present_before < parsed.collected.reading_count,
         )
-        _write(connection, command.files, parsed, writer, dropped_count, keeps_stored=keeps_stored)
+        dropped_count = _confirm_and_add_zones(
+            connection,
+            parsed.collected,
+            writer,
+            consent,
+            has_warned=has_changes or has_bucket_notes,
+            may_harm=bool(warning) or _may_harm(connection, parsed, writer, keeps_stored=keeps_stored),
+            is_backup=has_backup,
+        )
+        is_corrected = _write(
+            connection, command.files, parsed, writer, dropped_count, keeps_stored=keeps_stored
+        )
         _show_totals(command.files, parsed, writer, dropped_count)
         if any(summary.database and summary.database.missing for summary in parsed.summaries):
             raise RaftberryError("the import is incomplete: keep the old server, and import again")
+        if not is_corrected:
+            raise RaftberryError(
+                "the readings are stored, but totals are wrong until you add the corrections above"
+            )
+
+
+def _may_harm(connection: Connection, parsed: Parsed, writer: ImportWriter, *, keeps_stored: bool) -> bool:
+    """Return whether a warning says that stored values are replaced, or that readings are lost or may be wrong."""
+    collected, counts, summaries = parsed.collected, writer.counts, parsed.summaries
+    replaces = not keeps_stored and (counts.differing > 0 or not writer.may_read)
+    mixes_databases = counts.mixed is not None or has_shared_series(collected)
+    converts_twice = counts.converted > 0 and any(summary.may_be_export for summary in summaries)
+    tables = [plan for summary in summaries for plan in summary.tables]
+    loses_rows = not parsed.options.keeps_last and not are_corrections(collected, tables)
+    leaves_out = loses_rows or collected.long_text_count > 0 or counts.unfit_series > 0
+    is_doubtful = any(summary.is_doubtful for summary in summaries)
+    is_uncorrected = lacks_any(connection, [one for summary in summaries for one in summary.corrections])
+    return any((replaces, mixes_databases, converts_twice, leaves_out, is_doubtful, is_uncorrected))
+
+
+class _Consent(NamedTuple):
+    """The question before anything is written."""
+
+    yes: bool
+    question: str
+    writes_any: bool
+
+    def require(self, *, may_harm: bool, is_notable: bool) -> None:
+        """Ask before a harm, which refuses the import if nobody can answer. At a terminal, ask for less too."""
+        is_typed = sys.stdin is not None and sys.stdin.isatty()
+        if not self.yes and ((may_harm and self.writes_any) or (is_notable and is_typed)):
+            confirm(self.question)
 
 
 def _parse_files(
-    command: _Command, collected: Collected, options: ImportOptions
+    command: _Command, collected: Collected, options: ImportOptions, zones: Mapping[int, Zone]
 ) -> tuple[list[OpenSource], Parsed]:
     """Read all files into `collected`. They stay open, because advice may have to read them again."""
     adviser = _adviser(collected, options, command.policy)
     sources, summaries = [], []
     for index in range(len(command.files)):
         source = command.source_at(index)
+        if isinstance(source, OpenFile):
+            source = replace(source, zone=zones.get(index))
         sources.append(source)
         with adviser.advising([source], is_alone=len(command.files) == 1):
             summaries.append(read_source(source, collected, options, command.policy))
@@ -257,26 +338,37 @@ def _question(collected: Collected, writer: ImportWriter, *, keeps_stored: bool)
     if keeps_stored:
         missing_count = collected.reading_count - writer.counts.present_before
         return f"Write the {counted(missing_count)} that the cluster lacks?"
-    return f"Write {counted(collected.reading_count)} into {len(collected.present())} series?"
+    differing = writer.counts.differing
+    replacing = f", and replace {counted(differing, 'stored value', 'stored values')}" if differing else ""
+    return f"Write {counted(collected.reading_count)} into {len(collected.present())} series{replacing}?"
 
 
 def _confirm_and_add_zones(
-    connection: Connection, collected: Collected, writer: ImportWriter, question: str, *, has_warned: bool
+    connection: Connection,
+    collected: Collected,
+    writer: ImportWriter,
+    consent: _Consent,
+    *,
+    has_warned: bool,
+    may_harm: bool,
+    is_backup: bool,
 ) -> int:
-    """Ask the question, if there is one and a reason for it. Return how many readings retention will drop."""
+    """Ask the question, if there is a reason for it. Return how many readings retention will drop."""
     zones = zones_of(collected)
     roll_ups = _check_roll_ups(connection, collected, writer)
-    dropped_count = _warn_of_retention(connection, collected, zones, roll_ups)
-    has_losses = dropped_count > 0 or bool(roll_ups and roll_ups.missed)
-    if question and (has_warned or has_losses or len(collected.present()) > 1):
-        confirm(question)
+    dropped = _warn_of_retention(connection, collected, zones, roll_ups)
+    has_losses = dropped.total > 0 or bool(roll_ups and roll_ups.missed)
+    # The oldest readings of any backup have expired since it was made.
+    consent.require(
+        may_harm=may_harm or (dropped.without_roll_up > 0 and not is_backup),
+        is_notable=has_warned or has_losses or len(collected.present()) > 1,
+    )
     # Only now may the cluster change. If it refuses a zone, policies treat those roll-ups as readings.
     if (known := add_zones(connection, zones)) != zones:
-        warned_count = dropped_count
-        dropped_count = _warn_of_retention(connection, collected, known, roll_ups)
-        if question and dropped_count > warned_count:
-            confirm(question)
-    return dropped_count
+        warned = dropped
+        dropped = _warn_of_retention(connection, collected, known, roll_ups)
+        consent.require(may_harm=dropped.total > warned.total, is_notable=False)
+    return dropped.total
 
 
 def _write(
@@ -287,15 +379,17 @@ def _write(
     dropped_count: int,
     *,
     keeps_stored: bool,
-) -> None:
-    """Write the readings, and then their corrections and origins."""
+) -> bool:
+    """Write the readings, and then their corrections and origins. Return whether all corrections were added."""
     collected = parsed.collected
     with click.progressbar(length=collected.reading_count, label=_names(files), file=sys.stderr) as progress:
         writer.write(progress.update)
     _echo_lines(describe_outcome(collected, writer.counts, dropped_count, keeps_stored=keeps_stored))
     repairs = [repair for summary in parsed.summaries for repair in summary.repairs]
-    _echo_lines(correct_jumps(connection, collected, repairs))
+    jumps = list(correct_jumps(connection, collected, repairs))
+    _echo_lines(line for jump in jumps for line in jump.lines)
     _echo_lines(write_origins(connection, collected))
+    return all(jump.is_corrected for jump in jumps)
 
 
 def _show_totals(
@@ -337,9 +431,14 @@ def _separated(connection: Connection, *, dry_run: bool) -> Separated:
 
 
 def _check_roll_ups(connection: Connection, collected: Collected, writer: ImportWriter) -> RollUpCheck | None:
-    """Warn about imported readings that existing roll-ups will not include. Return the check, or None if it failed."""
+    """Warn about imported readings that existing roll-ups will not include. Return the check, if one was made."""
     try:
-        check = RollUpCheck(connection, read_policies(connection), time.time_ns())
+        listing = connection.call(LIST_POLICIES, ListPoliciesRequest())
+        if not any(policy.roll_ups for policy in listing.policies):
+            return None
+        # The check loads the whole state machine, which takes a quarter of a small import's time.
+        module = importlib.import_module("appliance.cli.data.importing.roll_ups")
+        check: RollUpCheck = module.RollUpCheck(connection, module.policy_table(listing), time.time_ns())
         check.count_missed(collected, writer.chosen())
     except (RaftberryError, ZoneInfoNotFoundError) as error:
         note(f"whether the readings will be rolled up is not known: {error}")
@@ -352,23 +451,33 @@ def _check_roll_ups(connection: Connection, collected: Collected, writer: Import
     return check
 
 
+class _Dropped(NamedTuple):
+    """The number of imported readings that retention drops at once."""
+
+    total: int = 0
+    without_roll_up: int = 0
+
+
 def _warn_of_retention(
     connection: Connection, collected: Collected, zones: list[str], roll_ups: RollUpCheck | None
-) -> int:
-    """Warn about imported readings that retention would drop at once, by series. Return their number."""
+) -> _Dropped:
+    """Warn about imported readings that retention would drop at once, by series."""
     try:
         dropped = find_dropped(connection, collected, time.time_ns(), zones)
     except RaftberryError as error:
         note(f"whether a retention policy will drop readings is not known: {error}")
-        return 0
+        return _Dropped()
     total = sum(count for _, count in dropped)
     if total:
         note(
             f"warning: {counted(total, 'reading is', 'readings are')} older than "
             "the retention policy allows, and will be dropped:"
         )
+    without_roll_up = 0
     for series, count in dropped:
         widths = ", ".join(map(format_width, roll_ups.complete_widths(series))) if roll_ups else ""
         rolled = f", rolled up first to {widths}" if widths else ""
         click.echo(f"  {series.name}: {count} of {series.count}{rolled}", err=True)
-    return total
+        if not widths:
+            without_roll_up += count
+    return _Dropped(total, without_roll_up)

@@ -1,0 +1,1 @@
+"""The command `import`: its options, its questions, and its checks against the cluster."""
