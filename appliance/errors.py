@@ -112,5 +112,9 @@ class OnOtherMachine(InDoubt):
     """The directory is intact, but belongs to another machine: its SD card was moved or cloned."""
 
 
+class WrittenByOlder(DataDirectoryRefused):
+    """The data is of a feature level whose rules this version lacks. It is sound, and needs a migration."""
+
+
 class WrittenByNewer(DataDirectoryRefused):
     """A later version wrote the data. It is sound, and that version can read it."""

@@ -124,6 +124,7 @@ COMMANDS: Final = {
 }
 
 HIDDEN_COMMANDS: Final = {
+    "check-data": "appliance.cli.machine.check_data:check_data",
     "check-host-backup": "appliance.cli.cluster.backup:check_host_backup",
     "forward-for-node": "appliance.cli.data.auto_forward:forward_for_node",
     "pass-certificate": "appliance.cli.cluster.secret:pass_certificate",
@@ -244,7 +245,7 @@ def exit_status(error: BaseException) -> int:
 
 
 _STATUSES: Final[tuple[tuple[tuple[type[errors.RaftberryError], ...], int], ...]] = (
-    ((errors.ConfigurationError, errors.InvalidArgument), EXIT_USAGE),
+    ((errors.ConfigurationError, errors.InvalidArgument, errors.WrittenByOlder), EXIT_USAGE),
     ((errors.NoLeader, errors.Quarantined), EXIT_NO_QUORUM),
     ((errors.NotFound,), EXIT_NOT_FOUND),
     ((errors.ConditionFailed, errors.SequenceReused), EXIT_CONFLICT),

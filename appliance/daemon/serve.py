@@ -38,6 +38,7 @@ from appliance.daemon.client_ports import client_credentials, local_socket, make
 from appliance.daemon.dashboard_link import own_url
 from appliance.daemon.data_files.maps import map_sizes, needs_larger_maps, remapping_listener
 from appliance.daemon.data_files.mending import check_old_log, mend_log
+from appliance.daemon.data_files.old_log import trim_old_raise
 from appliance.daemon.data_files.start_check import check_files, is_check_long, scrub_older_data
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
@@ -81,6 +82,7 @@ from appliance.node.access.access import Access
 from appliance.node.failpoints import Failpoints
 from appliance.node.membership.search import PeerSearch
 from appliance.node.recovery.jump import jump_ahead
+from appliance.node.recovery.old_data import refuse_old_directory
 from appliance.node.recovery.own_member import record_location
 from appliance.node.recovery.roll_call import RollCall, knowledge_of
 from appliance.node.status.report import REUSE
@@ -206,6 +208,7 @@ async def _save_wired(lifecycle: Lifecycle, intent: Intent) -> bool:
 async def _serve_own_directory(lifecycle: Lifecycle, failpoints: Failpoints | None) -> None:
     """Run one serving phase, from opening the data directory to closing the ports. Raises as `_open_own` does."""
     with more_time(lifecycle.notifier, "looking whether this node is unused"):
+        refuse_old_directory(lifecycle.config.data)
         give_up_if_expendable(lifecycle.config, machine_id())
     check_configuration_read(lifecycle.config)
     # Without a secret, a list has been checked against the present name.
@@ -346,6 +349,7 @@ async def _serve_or_stand_by(lifecycle: Lifecycle, serving: Serving, failpoints:
             return
         with more_time(lifecycle.notifier, "recovering journal and store"):
             jump_ahead(serving.directory, time.time_ns())
+            trim_old_raise(serving.directory.journal, serving.directory.store.checkpoint())
             parts = assemble(
                 serving,
                 lifecycle.spool_keeper.spool,

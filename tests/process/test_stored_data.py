@@ -1,25 +1,70 @@
-"""The data that the releases made: commit eee7bda at feature level 3, and 364952f at level 7."""
+"""The data that each release has stored. tests/process/support/stored_data.py has recorded it."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.process.support.membership import restored
-from tests.process.support.nodes import ROOT
-from tests.process.support.stored_data import check_backup, check_directory
+from tests.process.support.nodes import ROOT, Program
+from tests.process.support.stored_data import Stored
 from tests.process.support.stored_lines import NAME, check_written_on
 
-ARCHIVE = ROOT / "tests" / "data" / "stored-eee7bda.tar.xz"
+DATA = ROOT / "tests" / "data"
+PREVIOUS = "ae32dc0"
+OLDER = ("eee7bda", "364952f", "3fe48d6", "9efb865", "7198891", "51028cb", "5270f80", "b0a9ced")
 
 
-def test_an_old_data_directory_has_its_content_also_after_merges(tmp_path: Path) -> None:
-    check_directory(ARCHIVE, tmp_path)
+def unpack(commit: str, folder: Path) -> Stored:
+    return Stored(DATA / f"stored-{commit}.tar.xz", folder)
 
 
-def test_an_old_backup_has_its_content_also_after_merges(tmp_path: Path) -> None:
-    check_backup(ARCHIVE, tmp_path)
+@pytest.mark.parametrize("name", ["young", "killed"])
+def test_the_log_of_the_previous_release_gives_its_hash(tmp_path: Path, name: str) -> None:
+    unpack(PREVIOUS, tmp_path).check_hash(name)
+
+
+@pytest.mark.parametrize("name", ["young", "killed", "stopped"])
+def test_a_directory_of_the_previous_release_opens_whole(tmp_path: Path, name: str) -> None:
+    unpack(PREVIOUS, tmp_path).check_opens(name)
+
+
+@pytest.mark.parametrize("commit", [*OLDER, PREVIOUS])
+def test_a_backup_has_its_content_also_after_merges(tmp_path: Path, commit: str) -> None:
+    unpack(commit, tmp_path).check_backup()
+
+
+@pytest.mark.parametrize("commit", OLDER)
+def test_an_older_directory_is_refused_and_stays_unchanged(tmp_path: Path, commit: str) -> None:
+    stored = unpack(commit, tmp_path)
+    for name in ("young", "killed", "stopped"):
+        stored.check_refused(name)
+
+
+@pytest.mark.parametrize("commit", [*OLDER, PREVIOUS])
+def test_a_salvage_gives_the_same_readings_keys_and_settings(tmp_path: Path, commit: str) -> None:
+    stored = unpack(commit, tmp_path)
+    for name in ("young", "killed", "stopped"):
+        stored.check_salvage(name)
+
+
+@pytest.mark.parametrize("commit", OLDER)
+def test_an_older_directory_opens_whole_after_the_previous_release_has_run(
+    tmp_path: Path, commit: str
+) -> None:
+    stored = unpack(commit, tmp_path)
+    for name in ("young-migrated", "migrated"):
+        stored.check_opens(name)
+
+
+@pytest.mark.parametrize(("kind", "name"), [("log", "migrated"), ("store", "stopped")])
+def test_a_new_member_takes_no_old_data_and_gets_a_snapshot_after_the_upgrade(
+    tmp_path: Path, kind: str, name: str
+) -> None:
+    unpack(OLDER[-1], tmp_path).check_new_member(Program.variant("sends_old_data", kind), name)
 
 
 def test_old_series_of_home_assistant_and_telegraf_go_on_and_are_found_by_their_tags(tmp_path: Path) -> None:
-    with restored(ARCHIVE.with_name("lines-364952f.backup"), tmp_path / NAME, NAME) as node:
+    with restored(DATA / "lines-364952f.backup", tmp_path / NAME, NAME) as node:
         check_written_on(node)

@@ -1,6 +1,6 @@
-"""Trims a log through a damaged entry that the checkpoint covers, so that the node can go on.
+"""Trims a log through an entry that the checkpoint covers: a damaged one, or one that new members cannot apply.
 
-The journal's file is written anew, because LMDB cannot delete from a damaged page.
+After damage, the journal's file is written anew, because LMDB cannot delete from a damaged page.
 
 Invariant: term, vote and all entries after the checkpoint come from the newest commit, with right checksums. The whole
 store is verified first, if a salvage could use the trimmed entries to mend it. Runs while no node does.
@@ -9,25 +9,47 @@ store is verified first, if a salvage could use the trimmed entries to mend it. 
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from contextlib import closing
 
 from msgspec.structs import replace
 
 from appliance.errors import Fatal
-from appliance.model import Position
+from appliance.limits import MIB
+from appliance.model import Entry, Position
 from appliance.replication.integrity.scrub import check_store_record
+from appliance.replication.membership.old_levels import find_old_raise
 from appliance.replication.upkeep.watch_history import read_history_index
 from appliance.state import StateMachine
 from appliance.storage import layout
-from appliance.storage.batch import JournalState
+from appliance.storage.batch import LOG_START, JournalState, TrimTo
 from appliance.storage.directory import JOURNAL_DIRECTORY, DataDirectory
 from appliance.storage.files import write_file
+from appliance.storage.journal import Journal
 from appliance.storage.lmdb_files import DATA_FILE, CheckDepth, FileCheck
 from appliance.storage.lmdb_journal import DAMAGED_FILE, JOURNAL_MAP_BYTES
 from appliance.storage.lmdb_journal_copy import replace_data_file
 from appliance.storage.remains.lmdb_pages import KEYS_STOP, LmdbPages
 
 log = logging.getLogger(__name__)
+
+
+def trim_old_raise(journal: Journal, checkpoint: Position) -> None:
+    """Trim a log that is whole through its first raise, if that is to an old level. Raises CorruptData.
+
+    A new member then gets a snapshot in place of the entries of that level. Those stay for watches.
+    """
+    found = find_old_raise(_whole_log(journal))
+    if found and found.position.index <= checkpoint.index:
+        journal.commit([TrimTo(found.position.index, found.position.term)])
+
+
+def _whole_log(journal: Journal) -> Iterator[Entry]:
+    """Yield the entries since the cluster began, or none if the first is trimmed."""
+    index = LOG_START.index
+    while entries := journal.read(index + 1, count_max=16, bytes_max=MIB):
+        yield from entries
+        index += len(entries)
 
 
 def trim_damaged_log(directory: DataDirectory, finding: str, check: FileCheck | None = None) -> bool:

@@ -19,11 +19,13 @@ from appliance.consensus.snapshot_chunks import RecordDecoder, checksum
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import MIB
 from appliance.model import MemberId, Position
+from appliance.replication.membership.old_levels import is_old
 from appliance.replication.scheduler import Event, Scheduler
 from appliance.replication.snapshots.sender import TransferProgress
 from appliance.replication.snapshots.timeouts import GIVE_UP_NS
 from appliance.replication.workers import Workers
 from appliance.state import StateMachine
+from appliance.state.layouts import FEATURES_KEY, decode_features
 from appliance.storage.store import Installer, Record, Store
 from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
@@ -88,6 +90,14 @@ class SnapshotReceiver:
 
         self._failure = ""
         self._failed_ns = 0
+        self.old_level_problem = ""
+
+    def note_old_level(self) -> None:
+        """Record that the leader has sent entries or a snapshot of an old feature level, which this node ignores."""
+        self.old_level_problem = (
+            "this node needs a snapshot of feature level 18 or later, and its leader sends data from before 0.8.0: "
+            "nothing was changed; upgrade the other members, and it catches up by itself"
+        )
 
     @property
     def obstacle(self) -> str:
@@ -147,7 +157,10 @@ class SnapshotReceiver:
             self.abandon()
             self._answer(member, chunk.transfer_id, failed=True)
             return
-        if chunk.last:
+        if any(map(_is_old_level, records)):
+            self.note_old_level()
+            self._fail("it is of an old feature level")
+        elif chunk.last:
             self._finish(incoming, records)
         else:
             transfer_id = chunk.transfer_id
@@ -229,6 +242,7 @@ class SnapshotReceiver:
             return
         self._incoming = None
         self._failure = ""
+        self.old_level_problem = ""
         self._installed(*result, incoming.position)
         self.is_finishing = False
         self._answer(incoming.member, incoming.transfer_id, offset=incoming.offset, installed=True)
@@ -254,6 +268,11 @@ class SnapshotReceiver:
                 transfer_id=transfer_id, offset=offset, installed=installed, failed=failed, has_gap=has_gap
             ),
         )
+
+
+def _is_old_level(record: Record) -> bool:
+    table, key, value = record
+    return key == FEATURES_KEY and table == "meta" and is_old(decode_features(value))
 
 
 class _LazyInstaller:

@@ -332,3 +332,39 @@ class LmdbPages:
             value = Location(page_offset + value_at, size_bytes if size_bytes < len(page) else 0)
         inline_bytes = PAGE_NUMBER.size if is_big else value.size_bytes
         return _Node(page[at + NODE.size : value_at], value, size_bytes | flags << 32, inline_bytes)
+
+
+class LmdbLookup(LmdbPages):
+    """Reads only the pages from the root to one key, so that its cost does not grow with the file."""
+
+    def __init__(self, path: Path, key: bytes) -> None:
+        """Collect the key's record, if there is one. Raises CorruptData if damage leaves that open."""
+        self._key = key
+        super().__init__(path)
+        if self.lost or not self.is_newest:
+            self.close()
+            raise CorruptData(str(path), f"the record {key.hex()} cannot be looked up")
+
+    def _read_tree(self, meta: MetaPage) -> None:
+        _, number = meta.roots
+        while number != NO_PAGE:
+            page = self._page(number)
+            if number in self._tree or not (page.nodes and page.has_all_nodes):
+                self.lost.append(ALL_KEYS)
+                return
+            self._tree.add(number)
+            if page.flags == LEAF:
+                self._read_leaf(page)
+                return
+            # The first node of a branch has no key.
+            first, *others = page.nodes
+            number = [first, *(node for node in others if node.key <= self._key)][-1].child
+
+    def _read_leaf(self, page: _Page) -> None:
+        # Only sound neighbours prove that a key is absent.
+        wanted = [node for node in page.nodes if node.key == self._key] or page.nodes
+        for node in wanted:
+            if self._is_sound(node):
+                self.records[node.key] = node.value
+            else:
+                self.lost.append(ALL_KEYS)

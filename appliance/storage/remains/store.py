@@ -9,12 +9,21 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+from appliance.errors import CorruptData
 from appliance.model import Position
 from appliance.storage.batch import LOG_START
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_store import CURRENT_FILE, POSITION_KEY, decode_position, stores_in
+from appliance.storage.records import decode_record
 from appliance.storage.remains.indexed_store import IndexedStore, range_of
-from appliance.storage.remains.lmdb_pages import ALL_KEYS, KEYS_STOP, KeyRange, LmdbPages, UnreliableFile
+from appliance.storage.remains.lmdb_pages import (
+    ALL_KEYS,
+    KEYS_STOP,
+    KeyRange,
+    LmdbLookup,
+    LmdbPages,
+    UnreliableFile,
+)
 from appliance.storage.store import full_key
 
 
@@ -42,12 +51,11 @@ class StoreRemains(IndexedStore):
     @classmethod
     def of_data_directory(cls, path: Path, *, only: bytes = b"", scratch: Path | None = None) -> StoreRemains:
         """Read the store that CURRENT names. If it names none, read the one with the latest checkpoint."""
-        stores = stores_in(path)
-        with closing(UnreliableFile(path / CURRENT_FILE)) as current:
-            name = current.read(0, current.size_bytes).strip()
-        named = [folder for folder in stores if folder.name.encode() == name]
         found = sorted(
-            (cls(folder, only=only, scratch=scratch) for folder in named or stores or [path]),
+            (
+                cls(folder, only=only, scratch=scratch)
+                for folder in _named_store(path) or stores_in(path) or [path]
+            ),
             key=lambda store: store.position.index,
         )
         for other in found[:-1]:
@@ -100,3 +108,22 @@ class StoreRemains(IndexedStore):
 
     def close(self) -> None:
         self._pages.close()
+
+
+def find_record(path: Path, table: str, key: bytes) -> bytes | None:
+    """Return one value of a data directory's store, without opening or changing that. Raises CorruptData."""
+    if not (named := _named_store(path)):
+        raise CorruptData(CURRENT_FILE, "it names no store")
+    stored = full_key(table, key)
+    with closing(LmdbLookup(named[0] / DATA_FILE, stored)) as pages:
+        location = pages.records.get(stored)
+        return (
+            None if location is None else bytes(decode_record(stored, pages.record(location), where="store"))
+        )
+
+
+def _named_store(path: Path) -> list[Path]:
+    """Return the folder that CURRENT names, or none."""
+    with closing(UnreliableFile(path / CURRENT_FILE)) as current:
+        name = current.read(0, current.size_bytes).strip()
+    return [folder for folder in stores_in(path) if folder.name.encode() == name]

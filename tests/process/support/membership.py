@@ -23,6 +23,13 @@ def stub_of(node: Node) -> cluster_pb2_grpc.ClusterServiceStub:
 
 def join(cluster: Cluster, through: Node, name: str, data: Path) -> Node:
     """Add a node to an insecure cluster, and wait until it votes. `raftberry join` needs certificates."""
+    node = add_member(cluster, through, name, data)
+    node.wait_voters(len(cluster.nodes))
+    return node
+
+
+def add_member(cluster: Cluster, through: Node, name: str, data: Path) -> Node:
+    """Add a node to an insecure cluster, and start it."""
     node = Node(name=name, data=data)
     with open_directory(node, draw=int.from_bytes(name.encode().rjust(8, b"#")[-8:], "big")) as directory:
         member_id = directory.identity.member_id
@@ -35,7 +42,6 @@ def join(cluster: Cluster, through: Node, name: str, data: Path) -> Node:
         directory.join(ClusterId(int(added.cluster_id, 16)), configuration)
     cluster.nodes.append(node)
     node.start()
-    node.wait_voters(len(cluster.nodes))
     return node
 
 

@@ -1,4 +1,4 @@
-"""Every kind of content that a node of feature level 3 stores, written and read back as clients do."""
+"""Every kind of content that a release stores, written and read back as clients do."""
 
 from __future__ import annotations
 
@@ -14,8 +14,14 @@ from google.protobuf.message import Message
 from raftberry.v1 import (
     access_pb2,
     access_pb2_grpc,
+    alarm_pb2,
+    alarm_pb2_grpc,
+    device_pb2,
+    device_pb2_grpc,
     key_value_pb2,
     key_value_pb2_grpc,
+    mqtt_pb2,
+    mqtt_pb2_grpc,
     policy_pb2,
     policy_pb2_grpc,
     reading_pb2,
@@ -27,6 +33,8 @@ from tests.process.support.writers import FIRST_TIME
 
 SECOND_NS: Final = 10**9
 YEAR_S: Final = 365 * 86_400
+ALARMS_FROM_LEVEL: Final = 7
+SETTINGS_FROM_LEVEL: Final = 11
 
 
 def numbered_list(part: str) -> reading_pb2.WriteRequest:
@@ -68,6 +76,42 @@ def write_content(node: Node, part: str) -> None:
     _write_policy(node.channel, part)
 
 
+def write_settings(node: Node, part: str, level: int) -> None:
+    """Write the kinds that the first release lacks, as far as this feature level has them."""
+    channel = node.channel
+    if level >= ALARMS_FROM_LEVEL:
+        alarm = alarm_pb2.Alarm(name=part, sensor=f"{part}/list", metric="*", above=5)
+        alarm_pb2_grpc.AlarmServiceStub(channel).SetAlarm(alarm_pb2.SetAlarmRequest(alarm=alarm))
+    if level >= SETTINGS_FROM_LEVEL:
+        text = reading_pb2.Readings(
+            sensor=part, metric="door", time_unix_nano=[1, FIRST_TIME], text_value=["open", "zu\u0308"]
+        )
+        reading_pb2_grpc.ReadingServiceStub(channel).Write(reading_pb2.WriteRequest(readings=[text]))
+        user = mqtt_pb2.NewMqttUser(
+            user=mqtt_pb2.MqttUser(name=part, publish=["a/#"]), password=b"a password"
+        )
+        mqtt_pb2_grpc.MqttServiceStub(channel).SetMqttUsers(mqtt_pb2.SetMqttUsersRequest(users=[user]))
+        device = device_pb2.SetDeviceRequest(device=part, name=part.title(), room="Hall")
+        device_pb2_grpc.DeviceServiceStub(channel).SetDevice(device)
+
+
+def describe_settings(channel: grpc.Channel, level: int) -> list[str]:
+    """Return what `write_settings` has written at this feature level."""
+    found: list[str] = []
+    if level >= ALARMS_FROM_LEVEL:
+        alarms = alarm_pb2_grpc.AlarmServiceStub(channel).ListAlarms(alarm_pb2.ListAlarmsRequest())
+        found += _encoded(one.alarm for one in alarms.alarms)
+    if level >= SETTINGS_FROM_LEVEL:
+        request = reading_pb2.QueryRequest(sensor="*", metric="door", include_text=True)
+        texts = reading_pb2_grpc.ReadingServiceStub(channel).Query(request)
+        found += _encoded(one for answer in texts for one in answer.readings)
+        users = mqtt_pb2_grpc.MqttServiceStub(channel).ListMqttUsers(mqtt_pb2.ListMqttUsersRequest())
+        found += _encoded(users.users)
+        devices = device_pb2_grpc.DeviceServiceStub(channel).ListDevices(device_pb2.ListDevicesRequest())
+        found += [f"{one.name} in {one.room}" for answer in devices for one in answer.devices if one.room]
+    return found
+
+
 def describe(channel: grpc.Channel) -> dict[str, list[str]]:
     """Return the answers to all lists, each element as the hexadecimal bytes of its message."""
     readings = reading_pb2_grpc.ReadingServiceStub(channel)
@@ -103,6 +147,12 @@ def _write_readings(channel: grpc.Channel, part: str) -> None:
     )
     stub.Write(reading_pb2.WriteRequest(readings=[integers]))
     stub.Write(numbered_list(part))
+    # The series exist now, so the log names them by ref.
+    later = reading_pb2.WriteRequest(readings=numbered_list(part).readings)
+    for one in later.readings:
+        one.time_unix_nano[0] += 1_000
+    stub.Write(later)
+    stub.Write(write_request(f"{part}/list", "m0", [FIRST_TIME + 2_000], [0.25]))
     stub.Write(write_request(part, "odd", times, [math.nan, -math.inf, -0.0, 5e-324]))
     stub.Write(write_request(part, "untimed", [], [1.5]))
     stub.Write(write_request("long", "t", [FIRST_TIME, FIRST_TIME + len(part)], [len(part)] * 2))

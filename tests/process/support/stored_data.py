@@ -1,33 +1,55 @@
-"""A data directory and a backup that another version made open in this one, and give the answers that it gave.
+"""What a release has stored opens in this version, directly or by a migration, and gives the answers that it gave.
 
-`python -m tests.process.support.stored_data TREE [ARCHIVE]` lets the version in another source tree make them, and
-checks them. script/check upgrade runs it. ARCHIVE keeps them, as tests/data/stored-*.tar.xz do for
-tests/process/test_stored_data.py.
+`python -m tests.process.support.stored_data TREE PREVIOUS [ARCHIVE]` lets the version in the source tree TREE store
+data, and checks it. PREVIOUS is the tree of 0.8.0, which migrates it. script/check upgrade runs this. With ARCHIVE it
+only records the data, as tests/data/stored-*.tar.xz have it for tests/process/test_stored_data.py.
+
+An archive has a backup, the release's answers, and these data directories:
+
+    young           killed before its first checkpoint
+    killed          with a checkpoint, and as much again in its log
+    stopped         the same after a clean stop
+    migrated        `killed` after 0.8.0 has run on it, if an older release made it
+    young-migrated  the same of `young`
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
+import runpy
 import shutil
 import sys
 import tarfile
 import tempfile
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
+import grpc
+import pytest
 from msgspec.structs import replace
 
 from appliance import features
 from appliance.host.machine_id import machine_id
 from appliance.state import StateMachine, StateOptions
+from appliance.storage.batch import LOG_START
 from appliance.storage.directory import DataDirectory
 from appliance.storage.identity import decode_identity, encode_identity
 from appliance.tsdb.format.segments import read_segments
 from appliance.tsdb.options import SegmentSizes
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.client import BySeries, all_readings, by_series, write_request
-from tests.process.support.nodes import Node, Program, raftberry
-from tests.process.support.stored_content import describe, numbered_list, write_blocks, write_content
+from tests.process.support.membership import add_member, restored
+from tests.process.support.nodes import THIS_TREE, Cluster, Node, Program, raftberry
+from tests.process.support.stored_content import (
+    describe,
+    describe_settings,
+    numbered_list,
+    write_blocks,
+    write_content,
+    write_settings,
+)
 from tests.process.support.upgrading import program_in
 from tests.process.support.writers import FIRST_TIME
 
@@ -35,105 +57,192 @@ NAME: Final = "n1"
 PARTS: Final = ("checkpointed", "logged")
 """The content is written twice. The second part is in the log only."""
 
-TABLES: Final = {
-    "meta",
-    "members",
-    "producers",
-    "keys",
-    "series",
-    "heads",
-    "outcomes",
-    "blocks",
-    "late",
-    "access",
-    "policies",
-}
-"""The tables that feature level 3 writes."""
 
-
-def make(program: Program, folder: Path, archive: Path) -> None:
-    """Write to a node and kill it. Pack its directory, a backup and its answers, but not its private keys."""
+def record(program: Program, previous: Program, folder: Path, archive: Path) -> None:
+    """Let a release make the content of an archive."""
+    level = runpy.run_path(str(program.root / "appliance/features.py"))["LEVEL"]
+    kept = folder / "kept"
+    answers = {"level": level}
+    with Node(NAME, folder / "young" / NAME, program=program) as node:
+        node.serve()
+        write_content(node, PARTS[0])
+        write_settings(node, PARTS[0], level)
+        answers["young"] = _answers_of(node, level)
+        node.kill()
+        _keep(node, kept / "young")
+        if level < features.OLDEST:
+            _migrate(node, previous)
+            _keep(node, kept / "young-migrated")
     with Node(NAME, folder / NAME, program=program, secured=True) as node:
         node.serve()
         node.invite()
         write_blocks(node)
-        write_content(node, PARTS[0])
-        node.checkpoint()
-        write_content(node, PARTS[1])
-        verified = node.verify()
-        answers = {
-            "index": verified.index,
-            "hash": verified.hash.hex(),
-            "lists": describe(node.channel),
-            "readings": all_readings(node.channel, "*", "*"),
-        }
+        for part in PARTS:
+            node.checkpoint()
+            write_content(node, part)
+            write_settings(node, part, level)
+        answers["killed"] = answers["stopped"] = _answers_of(node, level)
         node.kill()
-        with tarfile.open(archive, "w:xz") as packed:
-            for pattern in ("identity", "journal", "CURRENT", "store.*"):
-                (path,) = node.data.glob(pattern)
-                packed.add(path, f"{NAME}/{path.name}")
-            # A backup causes a checkpoint, so it comes second.
-            node.serve()
-            raftberry("backup", str(folder / "backup"), "--endpoint", node.socket, program=program)
-            (folder / "answers.json").write_text(json.dumps(answers))
-            for name in ("backup", "answers.json"):
-                packed.add(folder / name, name)
-
-
-def check_directory(archive: Path, folder: Path) -> str:
-    """Check the data directory of an archive. Return a readable line."""
-    answers = _unpack(archive, folder)
-    identity = folder / NAME / "identity"
-    identity.write_bytes(
-        encode_identity(replace(decode_identity(identity.read_bytes()), machine=machine_id()))
-    )
-    with _open(folder / NAME) as directory:
-        with directory.store.snapshot() as reader:
-            missing = TABLES - {table for table, _, _ in reader.records()}
-            assert not missing, f"the archive has no {missing}"
-            state = StateMachine.restore(reader, StateOptions())
-        directory.journal.recover()
-        count = answers["index"] - state.position.index
-        assert count > 0, "a part is in the log only"
-        for entry, index, term in directory.journal.read(
-            state.position.index + 1, count_max=count, bytes_max=1 << 30
-        ):
-            state.apply_entry(index, term, entry)
-        assert state.access.invites
-        assert state.hash(directory.store.snapshot()).hex() == answers["hash"]
-    return f"data directory: the same hash; {_check_node(folder / NAME, answers)}"
-
-
-def check_backup(archive: Path, folder: Path) -> str:
-    """Restore the backup of an archive and check it. Return a readable line."""
-    answers = _unpack(archive, folder)
-    raftberry("restore", str(folder / "backup"), "--data", str(folder / "restored"), "--name", NAME)
-    return f"backup: {_check_node(folder / 'restored', answers)}"
-
-
-def _unpack(archive: Path, folder: Path) -> Any:
-    shutil.unpack_archive(archive, folder)
-    return json.loads((folder / "answers.json").read_text())
-
-
-def _open(data: Path) -> DataDirectory:
-    return DataDirectory.open(data, name=NAME, machine_id=machine_id(), founders=(), draw_member_id=lambda: 1)
-
-
-def _check_node(data: Path, answers: Any) -> str:
-    """Compare a node's answers with the kept ones: at once, and after checkpoints, merges and a restart."""
-    expected = answers["readings"]
-    with Node(NAME, data) as node:
+        _keep(node, kept / "killed")
         node.serve()
-        assert describe(node.channel) == answers["lists"]
-        assert all_readings(node.channel, "*", "*") == expected
-        found = f"{sum(map(len, expected.values()))} readings of {len(expected)} series"
+        raftberry("backup", str(kept / "backup"), "--endpoint", node.socket, program=program)
+        assert node.terminate() == 0, node.log[-3000:]
+        _keep(node, kept / "stopped")
+    if level < features.OLDEST:
+        with Node(NAME, shutil.copytree(kept / "killed", folder / "migrated" / NAME)) as node:
+            _migrate(node, previous)
+            _keep(node, kept / "migrated")
+    (kept / "answers.json").write_text(json.dumps(answers))
+    with tarfile.open(archive, "w:xz") as packed:
+        for path in sorted(kept.iterdir()):
+            packed.add(path, path.name)
+
+
+def _answers_of(node: Node, level: int) -> dict[str, Any]:
+    verified = node.verify()
+    return {"index": verified.index, "hash": verified.hash.hex(), **_content_of(node, level)}
+
+
+def _content_of(node: Node, level: int) -> dict[str, Any]:
+    return {
+        "lists": describe(node.channel),
+        "readings": all_readings(node.channel, "*", "*"),
+        "settings": describe_settings(node.channel, level),
+    }
+
+
+def _keep(node: Node, folder: Path) -> None:
+    """Copy a node's data, without its private keys."""
+    shutil.copytree(node.data, folder, ignore=shutil.ignore_patterns("security", "*.sock"))
+
+
+def _migrate(node: Node, previous: Program) -> None:
+    """Do what a refusal asks for: run 0.8.0 until the cluster has its level, and stop it cleanly."""
+    node.program = previous
+    node.serve()
+    # A leader proposes the level before any write.
+    key_value_pb2_grpc.KeyValueServiceStub(node.channel).Delete(key_value_pb2.DeleteRequest(key="nothing"))
+    assert node.terminate() == 0, node.log[-3000:]
+
+
+class Stored:
+    """An unpacked archive. A check uses up the directory that it names, unless that is refused or salvaged."""
+
+    def __init__(self, archive: Path, folder: Path) -> None:
+        shutil.unpack_archive(archive, folder)
+        self.folder = folder
+        self._answers = json.loads((folder / "answers.json").read_text())
+        self.level: int = self._answers["level"]
+        for file in folder.glob("*/identity"):
+            identity = replace(decode_identity(file.read_bytes()), machine=machine_id())
+            file.write_bytes(encode_identity(identity))
+
+    def answers(self, name: str) -> Any:
+        return self._answers[{"migrated": "killed", "young-migrated": "young"}.get(name, name)]
+
+    def check_content(self, node: Node, name: str) -> None:
+        """Compare a running node's readings, keys and settings with those that the release had in a directory."""
+        for kind, found in _content_of(node, self.level).items():
+            assert found == self.answers(name)[kind], kind
+
+    def check_hash(self, name: str) -> None:
+        """Replay the log of a killed directory, and compare the hash with the release's."""
+        answers = self.answers(name)
+        with _open(shutil.copytree(self.folder / name, self.folder / f"{name}-replayed")) as directory:
+            with directory.store.snapshot() as reader:
+                state = StateMachine.restore(reader, StateOptions())
+            assert (state.position == LOG_START) is (name == "young")
+            directory.journal.recover()
+            count = answers["index"] - state.position.index
+            assert count > 0, "a part is in the log only"
+            for entry, index, term in directory.journal.read(
+                state.position.index + 1, count_max=count, bytes_max=1 << 30
+            ):
+                state.apply_entry(index, term, entry)
+            assert state.hash(directory.store.snapshot()).hex() == answers["hash"]
+
+    def check_opens(self, name: str) -> None:
+        with Node(NAME, self.folder / name) as node:
+            node.serve()
+            self.check_content(node, name)
+            self._check_watch(node)
+            if name in ("killed", "migrated"):
+                self._check_merges(node)
+
+    def _check_watch(self, node: Node) -> None:
+        """Replay the log to a watch. Only the entries up to a raise to an old level are gone."""
+        stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
+        request = reading_pb2.WatchRequest(sensor="*/list", metric="*", after_index=LOG_START.index)
+        if self.level < features.OLDEST:
+            with pytest.raises(grpc.RpcError, match="the earliest index to resume behind"):
+                next(stub.Watch(request, timeout=60))
+            request.after_index = node.wait_status().earliest_index
+        expected = all_readings(node.channel, "*/list", "*")
+        seen: list[reading_pb2.Readings] = []
+        with closing(iter(answer for answer in stub.Watch(request, timeout=60))) as answers:
+            while by_series(seen) != expected:
+                seen += next(answers).readings
+
+    def check_refused(self, name: str) -> None:
+        data = self.folder / name
+        before = _digests(data)
+        with Node(NAME, data) as node:
+            node.start()
+            # systemd starts a node again after any other status.
+            assert node.wait_exit() == 2
+            assert f"feature level {self.level}, from a release before 0.8.0" in node.log
+            assert "until the cluster has level 18" in node.log
+        said = raftberry("backup", "--data", str(data), str(self.folder / "refused"), status=2).stderr
+        assert f"--data {data} --salvage FILE" in said
+        assert _digests(data) == before
+
+    def check_salvage(self, name: str) -> None:
+        data, file = self.folder / name, self.folder / f"{name}.backup"
+        before = _digests(data)
+        said = raftberry("backup", "--data", str(data), "--salvage", str(file)).stderr
+        assert "nothing is missing" in said, said
+        assert _digests(data) == before
+        with restored(file, self.folder / f"{name}-salvaged", NAME) as node:
+            self.check_content(node, name)
+
+    def check_backup(self) -> None:
+        with restored(self.folder / "backup", self.folder / "restored", NAME) as node:
+            # Before the node has written a checkpoint of its own.
+            node.kill()
+            node.serve()
+            self.check_content(node, "stopped")
+            self._check_merges(node)
+
+    def check_new_member(self, previous: Program, name: str = "migrated") -> None:
+        """Add a member to a cluster with old data, while `previous` leads. Then upgrade the leader."""
+        with Cluster(self.folder / "cluster", size=1, program=previous) as cluster:
+            (leader,) = cluster.nodes
+            shutil.copytree(self.folder / name, leader.data)
+            leader.serve()
+            new = add_member(cluster, leader, "n2", self.folder / "cluster" / "n2")
+            new.wait_problem("its leader sends data from before 0.8.0")
+            assert leader.terminate() == 0
+            leader.program = THIS_TREE
+            leader.serve()
+            if name == "stopped":
+                # After a snapshot that has failed, a node waits for minutes.
+                new.kill()
+                new.start()
+            cluster.wait_voters()
+            cluster.wait_equal_state()
+            assert "before 0.8.0" not in new.problems()
+            self.check_content(new, name)
+
+    def _check_merges(self, node: Node) -> None:
+        """Write on, and compare the node's answers after checkpoints, merges and a restart."""
+        answers = self.answers("killed")
+        expected = dict(answers["readings"])
         for name, readings in _write_until_merged(node).items():
-            expected[name] |= readings
+            expected[name] = expected[name] | readings
         lists = describe(node.channel)
         assert all(lists[kind] == answers["lists"][kind] for kind in ("keys", "tokens", "policies"))
         assert node.terminate() == 0, node.log[-3000:]
-        with _open(data) as directory, directory.store.snapshot() as reader:
+        with _open(node.data) as directory, directory.store.snapshot() as reader:
             assert StateMachine.restore(reader, StateOptions()).feature_level == features.LEVEL
             assert any(segment.level for segment in read_segments(reader)), "nothing was merged"
         node.serve()
@@ -141,7 +250,17 @@ def _check_node(data: Path, answers: Any) -> str:
             assert reading_pb2_grpc.ReadingServiceStub(node.channel).Write(numbered_list(part)).duplicate
         assert describe(node.channel) == lists
         assert all_readings(node.channel, "*", "*") == expected
-    return f"{found} and all lists are equal, also after merges at feature level {features.LEVEL}"
+
+
+def _digests(data: Path) -> dict[Path, bytes]:
+    return {
+        path: hashlib.sha256(path.read_bytes()).digest() if path.is_file() else b""
+        for path in data.rglob("*")
+    }
+
+
+def _open(data: Path) -> DataDirectory:
+    return DataDirectory.open(data, name=NAME, machine_id=machine_id(), founders=(), draw_member_id=lambda: 1)
 
 
 def _write_until_merged(node: Node) -> BySeries:
@@ -162,13 +281,34 @@ def _write_until_merged(node: Node) -> BySeries:
     return by_series(sent)
 
 
+def check_all(stored: Stored, previous: Program) -> None:
+    stored.check_backup()
+    print("the backup is restored whole", flush=True)
+    for name in ("young", "killed", "stopped"):
+        stored.check_salvage(name)
+        if stored.level < features.OLDEST:
+            stored.check_refused(name)
+            print(f"the {name} directory is refused unchanged, and salvaged whole", flush=True)
+            continue
+        if name != "stopped":
+            stored.check_hash(name)
+        stored.check_opens(name)
+        print(f"the {name} directory opens whole, and is salvaged whole", flush=True)
+    if stored.level < features.OLDEST:
+        stored.check_new_member(previous)
+        for name in ("young-migrated", "migrated"):
+            stored.check_opens(name)
+        print("after 0.8.0 has run, the directories open whole, and a new member gets a snapshot", flush=True)
+
+
 def main() -> None:
+    program, previous = (program_in(Path(tree).resolve()) for tree in sys.argv[1:3])
     with tempfile.TemporaryDirectory(prefix="raftberry-stored-") as name:
         folder = Path(name)
-        archive = Path(sys.argv[2]) if len(sys.argv) > 2 else folder / "stored.tar.xz"
-        make(program_in(Path(sys.argv[1]).resolve()), folder / "made", archive)
-        for check in (check_directory, check_backup):
-            print(check(archive, folder / check.__name__), flush=True)
+        archive = Path(sys.argv[3]) if sys.argv[3:] else folder / "stored.tar.xz"
+        record(program, previous, folder / "made", archive)
+        if not sys.argv[3:]:
+            check_all(Stored(archive, folder / "unpacked"), previous)
 
 
 if __name__ == "__main__":

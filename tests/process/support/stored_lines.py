@@ -1,15 +1,10 @@
 """Series that Home Assistant and Telegraf wrote to a version without origins go on in this one.
 
-`python -m tests.process.support.stored_lines TREE [BACKUP]` writes them to the version in another source tree, upgrades
-its node and checks it. script/check upgrade runs it. BACKUP keeps a backup of the old node, as
-tests/data/lines-364952f.backup does for tests/process/test_stored_data.py.
+tests/data/lines-364952f.backup has the first two rounds, as 0.1.0 stored them.
 """
 
 from __future__ import annotations
 
-import sys
-import tempfile
-from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -17,8 +12,7 @@ import httpx
 
 from tests.process.support.client import all_readings
 from tests.process.support.logins import fetch
-from tests.process.support.nodes import Node, Program, raftberry
-from tests.process.support.upgrading import program_in
+from tests.process.support.nodes import Node
 
 NAME: Final = "n1"
 FIRST_SECOND: Final = 1_750_000_000
@@ -49,11 +43,10 @@ def ask(node: Node, statement: str) -> list[tuple[dict[str, str], list[Any]]]:
     ]
 
 
-def check_written_on(node: Node) -> str:
-    """Write a third round to a running node that has two old ones, and check it. Return a readable line."""
+def check_written_on(node: Node) -> None:
+    """Write a third round to a running node that has two old ones, and check it."""
     before = all_readings(node.channel, "*", "*")
     assert sorted(map(len, before.values())) == [2] * 5
-    node.wait_status("store text", lambda status: status.stores_text)
     write_round(node, 2)
     for _ in range(2):
         after = all_readings(node.channel, "*", "*")
@@ -70,26 +63,3 @@ def check_written_on(node: Node) -> str:
         assert ask(node, statement) == [({}, [0.5, 1.5, 2.5])]
         node.kill()
         node.serve()
-    return f"lines: {len(before)} series go on under their names, and their tags find their first readings"
-
-
-def main() -> None:
-    old = program_in(Path(sys.argv[1]).resolve())
-    with (
-        tempfile.TemporaryDirectory(prefix="raftberry-lines-") as folder,
-        Node(NAME, Path(folder) / NAME, program=old) as node,
-    ):
-        node.serve()
-        write_round(node, 0)
-        node.checkpoint()
-        write_round(node, 1)
-        for backup in sys.argv[2:]:
-            raftberry("backup", str(Path(backup).resolve()), "--endpoint", node.client_address, program=old)
-        node.kill()
-        node.program = Program()
-        node.serve()
-        print(check_written_on(node))
-
-
-if __name__ == "__main__":
-    main()

@@ -157,17 +157,6 @@ def stored_level(node: Node) -> int:
         return StateMachine.restore(reader, StateOptions()).feature_level
 
 
-def _check_refusal(node: Node, old: Program) -> str:
-    """Start a version that would ignore the ring on a directory that has one."""
-    assert (node.data / "journal/ring").exists()
-    said_before = len(node.log)
-    node.program = old
-    node.start()
-    assert node.wait_exit() == 1
-    assert "data directory has format 2" in node.log[said_before:], node.log[said_before:]
-    return f"{old.name} refuses a directory with a ring"
-
-
 def main() -> None:
     other = program_in(Path(sys.argv[1]).resolve())
     old, new = (program_in(ROOT), other) if "--reverse" in sys.argv else (other, program_in(ROOT))
@@ -182,8 +171,6 @@ def main() -> None:
         print(_check_roll_ups(cluster.leader()))
         assert max(map(stored_level, cluster)) == features.LEVEL
         print(f"feature level {features.LEVEL} under load")
-        if old is other and not (Path(sys.argv[1]) / "appliance/storage/ring_file.py").exists():
-            print(_check_refusal(cluster.nodes[0], old))
 
 
 if __name__ == "__main__":
