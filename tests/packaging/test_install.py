@@ -5,7 +5,9 @@ The whole installation is tried by script/check install, on fresh machines.
 
 from __future__ import annotations
 
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -120,6 +122,31 @@ def test_a_version_that_cannot_read_the_data_is_refused(tmp_path: Path, version:
     answer = call(f"version={version}; check_downgrade", tmp_path)
     assert (answer.returncode == 0) is accepted
     assert ("refusing to go from 0.3.0" in answer.stderr) is not accepted
+
+
+@pytest.mark.parametrize(
+    ("commit", "is_installed", "accepted"),
+    [("ae32dc0", True, True), ("b0a9ced", True, False), ("b0a9ced", False, True)],
+)
+def test_old_data_ends_an_upgrade_before_the_node_is_stopped(
+    tmp_path: Path, commit: str, is_installed: bool, accepted: bool
+) -> None:
+    shutil.unpack_archive(ROOT / f"tests/data/stored-{commit}.tar.xz", tmp_path / "stored")
+    if is_installed:
+        (tmp_path / "current").mkdir()
+    answer = call(
+        f"""
+export RAFTBERRY_STORAGE__DATA={tmp_path}/stored/young
+install_packages() {{ true; }}
+make_release() {{ ln -s {Path(sys.executable).parent} "$release/bin"; }}
+activate() {{ echo restarted; }}
+install_or_upgrade
+""",
+        tmp_path,
+    )
+    assert (answer.returncode, answer.stdout) == ((0, "restarted\n") if accepted else (1, ""))
+    assert ("until the cluster has level 18" in answer.stderr) is not accepted
+    assert bool(list(tmp_path.glob("release.*"))) is accepted
 
 
 @pytest.mark.parametrize(
