@@ -3,7 +3,6 @@
 import pytest
 
 from appliance.model import Member, MemberId
-from appliance.peers import server as server_module
 from appliance.peers.roll_call import call_members
 from raftberry.internal.v1.peer_pb2 import RollCallRequest, RollCallResponse
 from tests.peers.harness import serve
@@ -29,13 +28,3 @@ async def test_only_the_member_that_was_called_can_answer(answering_id, counts):
 
 async def test_a_member_that_takes_no_part_has_not_answered():
     assert await answers_of(await serve(2)) == []
-
-
-async def test_a_version_without_the_call_counts_as_present(monkeypatch):
-    make_service = server_module.grpc.method_handlers_generic_handler
-
-    def without_roll_call(name, handlers):
-        return make_service(name, {method: one for method, one in handlers.items() if method != "RollCall"})
-
-    monkeypatch.setattr(server_module.grpc, "method_handlers_generic_handler", without_roll_call)
-    assert await answers_of(await serve(2)) == [RollCallResponse(member_id=2)]

@@ -101,6 +101,7 @@ def limit_series(machine: Machine, series_max: int) -> None:
     """Set a limit on series, without an allowance for roll-ups."""
     table = machine.core.state._tables.series
     table.limit = SeriesLimit(series_max)
+    table.limit._plain_allowance = 0
     table.limit.add(table.rows)
 
 
