@@ -146,7 +146,7 @@ class SnapshotReceiver:
                 return
             self.abandon()
             incoming = self._incoming = self._begin(member, chunk.transfer_id, position)
-        if self._is_out_of_order(incoming, chunk):
+        if chunk.offset != incoming.offset:
             # Only a probe is answered, or each chunk after a gap would have the same ones sent again.
             if chunk.offset > incoming.offset and not chunk.data:
                 self._answer(member, chunk.transfer_id, offset=incoming.offset, has_gap=True)
@@ -195,16 +195,8 @@ class SnapshotReceiver:
         installer = _LazyInstaller(self._store(), position)
         return _Incoming(member, transfer_id, position, installer, self._term(), now_ns)
 
-    def _is_out_of_order(self, incoming: _Incoming, chunk: peer_pb2.SnapshotChunk) -> bool:
-        """Return whether to skip a chunk that is not the next. If its sender cannot resume, it fails the transfer."""
-        return chunk.is_resumable and chunk.offset != incoming.offset
-
     def _take(self, incoming: _Incoming, chunk: peer_pb2.SnapshotChunk) -> list[Record]:
-        """Check a chunk's offset and checksum, and return the records that it completes. Raises CorruptData."""
-        if chunk.offset != incoming.offset:
-            raise CorruptData(
-                "snapshot", f"chunk at {chunk.offset} where {incoming.offset} was next; transfer ended"
-            )
+        """Check a chunk's checksum, and return the records that it completes. Raises CorruptData."""
         if checksum(chunk.data) != chunk.checksum:
             raise CorruptData("snapshot", f"chunk at {chunk.offset} has a wrong checksum; transfer ended")
         if chunk.data:

@@ -112,7 +112,7 @@ export const TokensSection = section(
     const unused = tokens.filter((token) => !token.use);
     const used = tokens.filter((token) => token.use);
     const rows = [...unused, ...used].map((token) => tokenRow(token, since, silent_peers));
-    const missing = `The uses at ${format.list(silent_peers)} are missing: down, or of an earlier version.`;
+    const missing = `The uses at ${format.list(silent_peers)} are missing: no answer came.`;
     const known = format.since(millisecondsOf(since));
     const caveats = html`<p class="hint">
         Unused ones come first. Uses before ${known}, when a node last started or left, may be missing.
