@@ -14,8 +14,7 @@ SETTING = re.compile(rf"""(?:{"|".join(SECTIONS)})\.\w+ = (?:".*"|true|false|\d+
 EXAMPLES = [
     pytest.param(code.text, id=page.stem)
     for page in PAGES
-    # The notes for older releases name settings that are now refused.
-    if page.is_relative_to(ROOT / "docs") and page.name != "releases.md"
+    if page.is_relative_to(ROOT / "docs")
     for code in code_of(page.read_text("utf-8"))
     if code.kind == "toml" or SETTING.fullmatch(code.text)
 ]
