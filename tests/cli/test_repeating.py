@@ -27,7 +27,7 @@ EXAMPLES = (
     "raftberry database separate home --prefix db{}/",
     "raftberry device set gas --room R{}",
     "raftberry mqtt broker on --topic t{}",
-    "raftberry mqtt discovery --prefix p{}",
+    "raftberry mqtt discovery --prefix p{} --yes",
     "raftberry mqtt ignore add 'a/#' --except a/{}",
     "raftberry mqtt source set mqtt://anna:{}@127.0.0.1",
     "echo secret | raftberry mqtt user add u{} --publish a --publish a",

@@ -46,7 +46,7 @@ def test_the_ports_are_open_only_while_the_broker_is_on_and_one_node_serves(shar
     for other in shared_cluster.others(serving):
         wait_for("a refusal", lambda other=other: answer_to_connect(other.broker_address) == UNAVAILABLE)
     with Device(serving.broker_address) as connected:
-        assert follower.row("mqtt", "broker", "off")["broker"] == "off"
+        assert follower.row("mqtt", "broker", "off", "--yes")["broker"] == "off"
         wait_for("the connection to end", lambda: not connected.client.is_connected())
     for node in shared_cluster:
         wait_for("a closed port", lambda node=node: answer_to_connect(node.broker_address) is None)

@@ -188,7 +188,7 @@ def test_a_source_takes_effect_without_a_restart_and_hides_its_password(
         chosen.publish_all([("out/count", "1"), ("in/count", "2")])
         wait_for("the reading", lambda: values_of(node, "in", "count") == [2])
         assert values_of(node, "out", "count") == []
-        node.command("mqtt", "source", "delete")
+        node.command("mqtt", "source", "delete", "--yes")
         wait_until_read(configured, 2)
         node.command("mqtt", "source", "delete", status=4)
         assert "hush" not in node.log

@@ -17,6 +17,7 @@ from appliance.api.slices import result_batches
 from appliance.api.warnings.databases import database_warnings
 from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.api.warnings.series import delete_warnings
+from appliance.api.warnings.topics import stopped_topic_warnings
 from appliance.errors import Overloaded
 from appliance.host import manual
 from appliance.names.topic_filters import matches
@@ -28,7 +29,6 @@ from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.plural import first_named
-from appliance.util.shell import shell_command
 from raftberry.v1 import warning_pb2
 from raftberry.v1.mqtt_pb2 import RetainedSelection
 from raftberry.v1.policy_pb2 import ChangeWarning
@@ -56,6 +56,8 @@ class WarningService(Service):
                 found = [*await self._of_deletes(request), *self._of_settings(request)]
                 if request.HasField("delete_retained"):
                     found += [warning async for warning in self._of_retained(request.delete_retained)]
+                if request.HasField("change_topics"):
+                    found += await self._of_topics(request.change_topics)
                 if request.HasField("set_database"):
                     found += [
                         warning async for warning in database_warnings(self._node, request.set_database)
@@ -159,17 +161,11 @@ class WarningService(Service):
             yield ChangeWarning(
                 code="last_target", text="it is the only target, so nobody will be notified of alarms"
             )
-        broker = state.settings.broker
-        options = (
-            ["--anonymous"] * broker.is_anonymous
-            + [word for topic in broker.topics for word in ("--topic", topic)]
-            + ["--acknowledge-alone"] * broker.acknowledges_alone
-        )
-        if request.stop_broker and options:
-            yield ChangeWarning(
-                code="options_reset",
-                text=f"this resets {shell_command('', options=options)}, which was set before",
-            )
+
+    async def _of_topics(self, change: warning_pb2.TopicsChange) -> list[ChangeWarning]:
+        before = valid_filters("change_topics.before", change.before)
+        after = valid_filters("change_topics.after", change.after)
+        return await stopped_topic_warnings(self._node, before, after)
 
     async def _of_retained(self, selection: RetainedSelection) -> AsyncIterator[ChangeWarning]:
         (topic_filter,) = valid_filters("delete_retained.filter", [selection.filter or "#"])

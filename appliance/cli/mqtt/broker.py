@@ -9,9 +9,9 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
+from appliance.cli.mqtt.filters import refuse_foreign_wildcards
+from appliance.cli.mqtt.losses import ALL_TOPICS, confirm_topics, filters_in_use, yes_option
 from appliance.cli.output import Row, changed_field, emit_one
-from appliance.cli.resets import Options, warn_of_resets
-from appliance.cli.warnings import warn_of
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
 from appliance.util.addresses import is_loopback, split_address
 from raftberry.v1 import mqtt_pb2
@@ -39,36 +39,78 @@ def broker(connection: Connection, output: str) -> None:
 
 
 @broker.command()
-@click.option("--anonymous", is_flag=True, help="Let clients in without a login, to all topics.")
+@click.option(
+    "--anonymous/--no-anonymous",
+    default=None,
+    help="Let clients in without a login, to all topics. Each `on` must repeat this option.",
+)
 @click.option(
     "--topic",
     "topics",
     multiple=True,
     metavar="FILTER",
-    help="Store only these topics as readings; repeatable.  [default: all but commands and metadata]",
+    help="Store only these topics, in place of those of an earlier --topic; repeatable.",
+)
+@click.option("--all-topics", is_flag=True, help="Store all topics but commands and metadata, as at first.")
+@click.option(
+    "--add-topic",
+    "added",
+    multiple=True,
+    metavar="FILTER",
+    help="Also store these topics, with their text; repeatable.",
+)
+@click.option(
+    "--remove-topic", "removed", multiple=True, metavar="FILTER", help="Undo an --add-topic; repeatable."
 )
 @click.option(
     "--acknowledge-alone/--no-acknowledge-alone",
+    default=None,
     help="Keep lights working with one node left: without a majority, acknowledge messages when they are on that "
-    "node's disk. They are lost if this disk fails before the others return.  [default: no]",
+    "node's disk. They are lost if this disk fails before the others return. At first this is off.",
 )
+@yes_option
 @pass_connection
 @output_option
 def on(
-    connection: Connection, anonymous: bool, topics: tuple[str, ...], acknowledge_alone: bool, output: str
+    connection: Connection,
+    anonymous: bool | None,
+    topics: tuple[str, ...],
+    all_topics: bool,
+    added: tuple[str, ...],
+    removed: tuple[str, ...],
+    acknowledge_alone: bool | None,
+    yes: bool,
+    output: str,
 ) -> None:
-    """Switch the broker on, at port 1883, and 8883 with TLS. The options replace those of an earlier `on`.
+    """Switch the broker on, at port 1883, and 8883 with TLS. Options that you do not give stay, except --anonymous.
 
     \b
     Examples:
       sudo raftberry mqtt broker on
-      sudo raftberry mqtt broker on --acknowledge-alone
+      sudo raftberry mqtt broker on --add-topic ups/status
       sudo raftberry mqtt broker on --topic 'tele/+/SENSOR' --topic 'zigbee2mqtt/#'
     """
+    if topics and all_topics:
+        raise click.UsageError("--all-topics goes without --topic.")
+    refuse_foreign_wildcards(topics)
+    before = connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest())
+    earlier = before.settings
+    if kept := [each for each in removed if each in earlier.topics]:
+        raise click.UsageError(f"{kept[0]!r} is a --topic. To remove it, give the others with --topic.")
     settings = mqtt_pb2.BrokerSettings(
-        on=True, anonymous=anonymous, topics=topics, acknowledge_alone=acknowledge_alone
+        on=True,
+        anonymous=bool(anonymous),
+        topics=topics if topics or all_topics else earlier.topics,
+        added_topics=[each for each in dict.fromkeys([*earlier.added_topics, *added]) if each not in removed],
+        acknowledge_alone=earlier.acknowledge_alone if acknowledge_alone is None else acknowledge_alone,
     )
-    result = _replace(connection, settings)
+    confirm_topics(connection, _stored_topics(earlier), _stored_topics(settings), yes=yes)
+    if earlier.anonymous and anonymous is None:
+        note("this ends --anonymous, which each `mqtt broker on` must repeat")
+        if not _is_local(before.status):
+            question = "Lock out the devices without a login?"
+            confirm_topics(connection, filters_in_use(connection, ""), (), yes=yes, question=question)
+    result = changed_field(connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings)))
     state = _await_serving(connection)
     _show(state, output, **result)
     status = state.status
@@ -76,40 +118,37 @@ def on(
         note("no node serves yet; `raftberry mqtt broker` and `raftberry status` show how it goes on")
     elif status.login_required and not state.user_count:
         note("devices need a login: `sudo raftberry mqtt user add NAME` makes one")
-    addresses = [each for each in (status.address, status.tls_address) if each]
-    if addresses and all(is_loopback(split_address(each, what="address")[0]) for each in addresses):
+    if _is_local(status):
         note("only this machine reaches the broker; `sudo raftberry invite` opens a node to the network")
 
 
 @broker.command()
+@yes_option
 @pass_connection
 @output_option
-def off(connection: Connection, output: str) -> None:
+def off(connection: Connection, yes: bool, output: str) -> None:
     """Switch the broker off, and close its ports. Users, retained messages and sessions stay.
 
-    The options of `on` are reset.
+    The options of `on` stay too, except --anonymous.
 
     \b
     Example: sudo raftberry mqtt broker off
     """
-    warn_of(connection, stop_broker=True)
-    response = connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings={"on": False}))
+    settings = connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()).settings
+    confirm_topics(connection, _stored_topics(settings), (), yes=yes)
+    settings.on = settings.anonymous = False
+    response = connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
     _show(connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()), output, **changed_field(response))
 
 
-def _replace(connection: Connection, settings: mqtt_pb2.BrokerSettings) -> Row:
-    earlier = connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()).settings
-    response = connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
-    warn_of_resets(_options(earlier), _options(settings))
-    return changed_field(response)
+def _stored_topics(settings: mqtt_pb2.BrokerSettings) -> list[str]:
+    return [*(settings.topics or ALL_TOPICS), *settings.added_topics] if settings.on else []
 
 
-def _options(settings: mqtt_pb2.BrokerSettings) -> Options:
-    return {
-        "--anonymous": settings.anonymous,
-        "--topic": list(settings.topics),
-        "--acknowledge-alone": settings.acknowledge_alone,
-    }
+def _is_local(status: mqtt_pb2.BrokerStatus) -> bool:
+    """Return whether only the serving node's own machine reaches the broker."""
+    addresses = [each for each in (status.address, status.tls_address) if each]
+    return bool(addresses) and all(is_loopback(split_address(each, what="address")[0]) for each in addresses)
 
 
 def _await_serving(connection: Connection) -> mqtt_pb2.GetBrokerResponse:
@@ -147,6 +186,7 @@ def _show(state: mqtt_pb2.GetBrokerResponse, output: str, **result: object) -> N
         }
     if settings.on:
         row["acknowledge_alone"] = settings.acknowledge_alone
+        row["added_topics"] = list(settings.added_topics)
     emit_one(row | result, output)
     for problem in status.problems:
         note(f"{state.node}: {problem}")

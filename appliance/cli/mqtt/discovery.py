@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
-from appliance.cli.common import note, output_option
+from appliance.cli.common import output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, changed_field, emit_one
+from appliance.cli.questions import confirm
 from appliance.names.topic_filters import FIXED_DISCOVERY_PREFIXES
 from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
 from raftberry.v1 import mqtt_pb2
@@ -19,21 +20,24 @@ from raftberry_grpc.connection import Connection
     help="Also read discovery messages under this prefix. It replaces an earlier one, whose descriptions are "
     "removed. '' is none.",
 )
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before descriptions are removed.")
 @pass_connection
 @output_option
-def discovery(connection: Connection, prefix: str | None, output: str) -> None:
+def discovery(connection: Connection, prefix: str | None, yes: bool, output: str) -> None:
     """Show or set where devices announce their names and units. homeassistant and tasmota/discovery always count.
 
     \b
     Example: sudo raftberry mqtt discovery --prefix ha
     """
-    earlier = stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
+    stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
     result: Row = {}
     if prefix is not None:
+        if stored.prefix not in ("", prefix.strip().removesuffix("/")) and not yes:
+            confirm(
+                f"Stop reading the prefix {stored.prefix!r}, and remove the names and units that it gave?"
+            )
         result = changed_field(
             connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
         )
         stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
     emit_one({"prefix": stored.prefix, "always_read": list(FIXED_DISCOVERY_PREFIXES), **result}, output)
-    if earlier.prefix not in ("", stored.prefix):
-        note(f"warning: the prefix {earlier.prefix!r} is no longer read, and its descriptions are removed")

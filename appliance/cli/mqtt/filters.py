@@ -1,14 +1,29 @@
-"""A hint for topic filters that were written with the wildcards of another program."""
+"""Finds topic filters that were written with the wildcards of another program."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+import click
+
 from appliance.cli.common import note
 
 
 def note_foreign_wildcards(filters: Iterable[str]) -> None:
-    """Warn about topic filters with `*`, or Mosquitto's `%u` or `%c`. They are valid, but MQTT takes them literally."""
-    for each in filters:
-        if any(sign in each for sign in ("*", "%u", "%c")):
-            note(f"{each!r} is taken letter by letter: the only wildcards of MQTT are + and #")
+    for hint in _hints(filters):
+        note(hint)
+
+
+def refuse_foreign_wildcards(filters: Iterable[str]) -> None:
+    """Raise UsageError for such a filter in a setting, where it would match nothing and drop the messages."""
+    for hint in _hints(filters):
+        raise click.UsageError(f"{hint}. Nothing was changed.")
+
+
+def _hints(filters: Iterable[str]) -> list[str]:
+    """Return a hint for each filter with `*`, or Mosquitto's `%u` or `%c`. MQTT takes these literally."""
+    return [
+        f"{each!r} is taken letter by letter: the only wildcards of MQTT are + and #"
+        for each in filters
+        if any(sign in each for sign in ("*", "%u", "%c"))
+    ]

@@ -49,7 +49,7 @@ def ignore() -> None:
     help="Like --delete-series, and also delete older series of such names, whose source is not known.",
 )
 @click.option("--dry-run", is_flag=True, help="Only show what matches.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask before series are deleted.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
 @pass_connection
 @output_option
 def add(
@@ -85,6 +85,8 @@ def add(
         count = found.series_count + (found.older_count if delete_older else 0)
         if delete_series and count and not yes:
             confirm(f"Delete these {count:,} series with all their readings?")
+        elif found.regular_count and not yes and not _is_stored(connection, topic_filter):
+            confirm("Stop storing them?")
         response = connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
         deleted_count = (
             _delete_series(connection, topic_filter, include_older=delete_older) if delete_series else 0
@@ -127,6 +129,11 @@ def delete(connection: Connection, topic_filter: str, output: str) -> None:
     request = pb.DeleteIgnoreRuleRequest(filter=topic_filter)
     response = connection.call(DELETE_IGNORE_RULE, request, is_repeatable=False)
     emit_one({"deleted": topic_filter, "index": response.index, "term": response.term}, output)
+
+
+def _is_stored(connection: Connection, topic_filter: str) -> bool:
+    rules = connection.call(LIST_IGNORE_RULES, pb.ListIgnoreRulesRequest()).rules
+    return any(rule.filter == topic_filter for rule in rules)
 
 
 def _note_matches(found: pb.PreviewIgnoreRuleResponse) -> None:

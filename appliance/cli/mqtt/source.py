@@ -10,10 +10,18 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
+from appliance.cli.mqtt.filters import refuse_foreign_wildcards
+from appliance.cli.mqtt.losses import ALL_TOPICS, confirm_topics, yes_option
 from appliance.cli.output import Row, changed_field, emit_one
 from appliance.cli.questions import ask_password, ask_secret_url, is_at_terminal
-from appliance.cli.resets import warn_of_resets
-from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE, TAKE_MQTT_SESSION
+from appliance.rpc.methods import (
+    DELETE_MQTT_SOURCE,
+    GET_BROKER,
+    GET_MQTT_SOURCE,
+    SET_MQTT_SOURCE,
+    TAKE_MQTT_SESSION,
+)
+from appliance.util.mqtt_address import BrokerAddress, parse_broker
 from raftberry.v1 import mqtt_pb2
 from raftberry_grpc.connection import Connection
 
@@ -34,19 +42,37 @@ def source(connection: Connection, output: str) -> None:
 
 @source.command(name="set")
 @click.argument("url")
-@click.option("--topic", "topics", multiple=True, metavar="FILTER", help="Read these topics; repeatable.")
+@click.option(
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="FILTER",
+    help="Read only these topics; repeatable.",
+)
+@click.option("--no-topics", is_flag=True, help="Read no topic, and only publish alarms there.")
 @click.option(
     "--broker-ca",
     "ca_pem",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="The certificates that are trusted for mqtts://.  [default: those of the system]",
+    help="The certificates that are trusted for mqtts://.",
 )
+@click.option("--system-ca", is_flag=True, help="Trust the certificates of the system, as at first.")
+@yes_option
 @pass_connection
 @output_option
 def set_source(
-    connection: Connection, url: str, topics: tuple[str, ...], ca_pem: Path | None, output: str
+    connection: Connection,
+    url: str,
+    topics: tuple[str, ...],
+    no_topics: bool,
+    ca_pem: Path | None,
+    system_ca: bool,
+    yes: bool,
+    output: str,
 ) -> None:
     """Let the cluster read the broker at URL. This overrides [mqtt] in the configuration, and needs no restart.
+
+    The topics stay unless you give others, and so does --broker-ca while the broker is the same.
 
     If the URL names a user, the command asks for the password, because sudo logs its command line. A script gives - as
     the URL, and pipes in the whole of it, as mqtt://USER:PASSWORD@HOST.
@@ -54,20 +80,29 @@ def set_source(
     \b
     Example: sudo raftberry mqtt source set mqtt://USER@homeassistant.local --topic 'zigbee2mqtt/#'
     """
-    request = mqtt_pb2.SetMqttSourceRequest(
-        url=ask_secret_url() if url == "-" else _with_password(url),
-        topics=topics,
-        ca_pem=ca_pem.read_text("ascii", "ignore") if ca_pem else "",
-    )
+    if (topics and no_topics) or (ca_pem and system_ca):
+        raise click.UsageError("--no-topics goes without --topic, and --system-ca without --broker-ca.")
+    refuse_foreign_wildcards(topics)
+    url = ask_secret_url() if url == "-" else _with_password(url)
     earlier = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
-    response = connection.call(SET_MQTT_SOURCE, request)
-    stored = _show(connection, output, **changed_field(response))
-    if earlier.user and not stored.user:
-        note(f"warning: this drops the login of {earlier.user!r}, because the URL has no USER:PASSWORD@")
-    warn_of_resets(
-        {"--topic": list(earlier.topics), "--broker-ca": bool(earlier.ca_pem)}, {"--topic": list(topics)}
-    )
-    if not topics:
+    request = mqtt_pb2.SetMqttSourceRequest(url=url, topics=topics if topics or no_topics else earlier.topics)
+    old, new = _parsed(earlier.url), _parsed(url)
+    is_same_host = old is not None and new is not None and old.host == new.host
+    if ca_pem:
+        request.ca_pem = ca_pem.read_text("ascii", "ignore")
+    elif is_same_host and url.startswith("mqtts:") and not system_ca:
+        request.ca_pem = earlier.ca_pem
+    before = list(earlier.topics)
+    if not earlier.url and not connection.call(GET_BROKER, mqtt_pb2.GetBrokerRequest()).settings.on:
+        # What MQTT stores now comes from the source in the configuration.
+        before = list(ALL_TOPICS)
+    if is_same_host and earlier.user and new and not new.password:
+        question = f"The URL has no USER:PASSWORD@. Drop the login of {earlier.user!r}?"
+        confirm_topics(connection, before, (), yes=yes, question=question)
+    else:
+        confirm_topics(connection, before, request.topics, yes=yes)
+    _show(connection, output, **changed_field(connection.call(SET_MQTT_SOURCE, request)))
+    if not request.topics:
         note("no --topic was given: nothing is read, and only alarms are published there")
 
 
@@ -93,16 +128,27 @@ def take(connection: Connection, output: str) -> None:
 
 
 @source.command()
+@yes_option
 @pass_connection
 @output_option
-def delete(connection: Connection, output: str) -> None:
+def delete(connection: Connection, yes: bool, output: str) -> None:
     """Stop reading the outside broker. Its readings stay, and [mqtt] in the configuration applies again.
 
     \b
     Example: sudo raftberry mqtt source delete
     """
+    earlier = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
+    confirm_topics(connection, earlier.topics, (), yes=yes)
     response = connection.call(DELETE_MQTT_SOURCE, mqtt_pb2.DeleteMqttSourceRequest(), is_repeatable=False)
     emit_one({"deleted": "source", "index": response.index, "term": response.term}, output)
+
+
+def _parsed(url: str) -> BrokerAddress | None:
+    """Return the broker that a URL names, or None. The node says what is wrong with it."""
+    try:
+        return parse_broker(url)
+    except ValueError:
+        return None
 
 
 def _with_password(url: str) -> str:
@@ -112,10 +158,9 @@ def _with_password(url: str) -> str:
     return f"{login[1]}:{quote(password, safe='')}{login[2]}" if login and password else url
 
 
-def _show(connection: Connection, output: str, **result: object) -> mqtt_pb2.GetMqttSourceResponse:
+def _show(connection: Connection, output: str, **result: object) -> None:
     found = connection.call(GET_MQTT_SOURCE, mqtt_pb2.GetMqttSourceRequest())
     row: Row = {"url": found.url, "user": found.user, "topics": list(found.topics)}
     emit_one(row | ({"broker_ca": True} if found.ca_pem else {}) | result, output)
     if not found.url:
         note("the cluster has no such setting; a node reads what [mqtt] in its configuration names")
-    return found

@@ -12,11 +12,11 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.mqtt.filters import note_foreign_wildcards
+from appliance.cli.mqtt.filters import refuse_foreign_wildcards
+from appliance.cli.mqtt.losses import confirm_topics, filters_in_use, yes_option
 from appliance.cli.mqtt.password_file import read_password_file
 from appliance.cli.output import Row, changed_field, emit, emit_one
-from appliance.cli.questions import ask_password
-from appliance.cli.resets import Options, warn_of_resets
+from appliance.cli.questions import ask_password, confirm
 from appliance.errors import ConditionFailed, NotFound
 from appliance.rpc.methods import DELETE_MQTT_USER, LIST_MQTT_USERS, SET_MQTT_USERS
 from raftberry.v1 import mqtt_pb2
@@ -63,6 +63,7 @@ def add(
       sudo raftberry mqtt user add tasmota
       sudo raftberry mqtt user add wall --publish 'wall/#' --subscribe 'zigbee2mqtt/#'
     """
+    refuse_foreign_wildcards([*publish, *subscribe])
     added = mqtt_pb2.MqttUser(name=name, publish=publish, subscribe=subscribe)
     earlier = _users(connection).get(name)
     if earlier is None:
@@ -90,6 +91,7 @@ def _is_repeat(connection: Connection, earlier: mqtt_pb2.MqttUser, added: mqtt_p
 @_filter_options
 @click.option("--all-topics", is_flag=True, help="Remove the filters.")
 @click.option("--password", "has_new_password", is_flag=True, help="Ask for a new password, or make one.")
+@yes_option
 @pass_connection
 @output_option
 def set_user(
@@ -99,6 +101,7 @@ def set_user(
     subscribe: tuple[str, ...],
     all_topics: bool,
     has_new_password: bool,
+    yes: bool,
     output: str,
 ) -> None:
     """Change a user's password, or replace its filters. After a change, its devices must connect again.
@@ -113,14 +116,29 @@ def set_user(
         raise click.UsageError("--all-topics goes without --publish and --subscribe.")
     if not (all_topics or has_filters or has_new_password):
         raise click.UsageError("Give --publish, --subscribe, --all-topics or --password.")
+    refuse_foreign_wildcards([*publish, *subscribe])
     earlier = _users(connection).get(name)
     if earlier is None:
         raise NotFound(f"there is no MQTT user {name}; `raftberry mqtt user list` shows them all")
     changed = earlier
     if all_topics or has_filters:
         changed = mqtt_pb2.MqttUser(name=name, publish=publish, subscribe=subscribe)
+    if has_filters:
+        _confirm_filters(connection, earlier, changed, yes=yes)
     _store(connection, changed, output, has_new_password=has_new_password)
-    warn_of_resets(_options(earlier), _options(changed))
+
+
+def _confirm_filters(
+    connection: Connection, earlier: mqtt_pb2.MqttUser, changed: mqtt_pb2.MqttUser, *, yes: bool
+) -> None:
+    """Ask before a user loses all filters of the kind that was not given, or topics that it is using."""
+    for kind in ("publish", "subscribe"):
+        if getattr(earlier, kind) and not getattr(changed, kind) and not yes:
+            confirm(f"Without --{kind}, {changed.name} may no longer {kind} to any topic. Go on?")
+            return
+    is_limited = earlier.publish or earlier.subscribe
+    before = earlier.publish if is_limited else filters_in_use(connection, earlier.name)
+    confirm_topics(connection, before, changed.publish, yes=yes)
 
 
 @user.command(name="list")
@@ -200,7 +218,6 @@ def _store(connection: Connection, stored: mqtt_pb2.MqttUser, output: str, *, ha
     emit_one(_row(stored) | ({"password": made} if made else {}) | changed_field(response), output)
     if made:
         note("the password is shown this once")
-    note_foreign_wildcards([*stored.publish, *stored.subscribe])
     if bool(stored.publish) != bool(stored.subscribe):
         missing = "subscribe" if stored.publish else "publish"
         note(f"without --{missing}, {stored.name} may {missing} to no topic")
@@ -211,10 +228,6 @@ def _asked_password() -> bytes:
     if password and sys.stdin.isatty() and password != ask_password("The same again"):
         raise click.UsageError("The two passwords differ. Nothing was changed.")
     return password
-
-
-def _options(one: mqtt_pb2.MqttUser) -> Options:
-    return {"--publish": list(one.publish), "--subscribe": list(one.subscribe)}
 
 
 def _row(shown: mqtt_pb2.MqttUser) -> Row:

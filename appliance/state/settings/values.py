@@ -75,6 +75,7 @@ class StoredSource(Struct, frozen=True):
 def checked_switches(switches: BrokerSwitches) -> BrokerSwitches:
     """Validate the broker's settings, and return a copy for the table to keep. Raises InvalidArgument."""
     checked_filters("topics", switches.topics)
+    checked_filters("added_topics", switches.added_topics)
     return copy_of(switches)
 
 

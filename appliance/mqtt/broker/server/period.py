@@ -110,8 +110,9 @@ class Period:
             if self._discovery_prefix:
                 self.broker.repeat_retained(f"{self._discovery_prefix}/#")
         topics = tuple(state.settings.broker.topics) or None
-        if topics != self.converter.topics:
-            self.converter.set_topics(topics)
+        added = tuple(state.settings.broker.added_topics)
+        if (topics, added) != (self.converter.topics, self.converter.added_topics):
+            self.converter.set_topics(topics, added)
             self._start(self.converter.silent.start(state.series_names(include_text=True)))
 
     def tick(self) -> None:

@@ -6,6 +6,7 @@ import { Checkbox, Field, FieldError, Form, linesOf, Row, useForm } from "../ui/
 import { useAnswer } from "../ui/hooks.js";
 import { Button, Card, ErrorLine, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+import { warningsOf } from "../ui/warnings.js";
 import { splitAddress } from "./addresses.js";
 import { ArrivalList, POLL_MS, useArrivals, useSender } from "./arrivals.js";
 import { PROGRAMS } from "./programs.js";
@@ -69,6 +70,9 @@ function SourceForm({ stored, onChange }) {
     if (!topics.length) throw new FieldError("topics", "Tick what you own, or name a topic.");
     const login = user && `${[user, password].filter(Boolean).map(encodeURIComponent).join(":")}@`;
     const url = `${isEncrypted ? "mqtts" : "mqtt"}://${login}${host.trim()}:${port}`;
+    const warnings = stored.url ? await warningsOf({ change_topics: { before: stored.topics, after: topics } }) : [];
+    const text = "The readings so far stay.";
+    if (warnings.length && !(await confirm("Stop storing these topics?", text, { action: "Save", warnings }))) return;
     await call("MqttService/SetMqttSource", { url, topics, ca_pem: isEncrypted ? ca_pem : "" });
     toast("Saved. The cluster connects to your broker.");
     await onChange();

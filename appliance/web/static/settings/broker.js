@@ -7,7 +7,6 @@ import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { warningsOf } from "../ui/warnings.js";
 import { ClientsDialog, RetainedDialog } from "./broker-lists.js";
 import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
@@ -36,17 +35,15 @@ function brokerRow({ settings, node }) {
       <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", false)}>Switch on<//>
     <//>`;
   const text = "All its devices lose their connection. Users and retained messages stay.";
-  const onConfirm = () => call("MqttService/SetBroker", { settings: { on: false } });
-  const ask = async () =>
-    confirm("Switch the broker off?", text, {
-      action: "Switch off",
-      onConfirm,
-      warnings: await warningsOf({ stop_broker: true }),
-    });
+  const onConfirm = () => call("MqttService/SetBroker", { settings: { ...settings, on: false, anonymous: false } });
+  const ask = () => confirm("Switch the broker off?", text, { action: "Switch off", onConfirm });
   const about = [
     node ? `On, at ${node}.` : "On.",
     settings.anonymous && "Clients need no login.",
-    settings.topics.length && `It stores only ${settings.topics.join(", ")}`,
+    settings.topics.length && `It stores only ${[...settings.topics, ...settings.added_topics].join(", ")}`,
+    !settings.topics.length &&
+      settings.added_topics.length &&
+      `It also stores the text of ${settings.added_topics.join(", ")}`,
   ];
   return html`<${Item} name="The cluster's broker" about=${about.filter(Boolean).join(" ")}>
     <${ChangeButton} onPress=${ask}>Switch off<//>
