@@ -117,6 +117,7 @@ WORKING_COMMANDS = {
     "join": "writes to the data directory of a stopped node",
     "recover": "rewrites a data directory",
     "backup": "checks each record, and reads data directories",
+    "check-data": "reads a data directory",
     "check-host-backup": "checks each record",
     "restore": "makes a data directory",
     "doctor": "examines the files of LMDB",

@@ -18,7 +18,7 @@ from appliance.errors import Fatal
 from appliance.limits import MIB
 from appliance.model import Entry, Position
 from appliance.replication.integrity.scrub import check_store_record
-from appliance.replication.membership.old_levels import find_old_raise
+from appliance.replication.old_levels import find_old_raise
 from appliance.replication.upkeep.watch_history import read_history_index
 from appliance.state import StateMachine
 from appliance.storage import layout

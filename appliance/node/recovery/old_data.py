@@ -6,12 +6,12 @@ beside the node of an earlier release.
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 from appliance import features
-from appliance.errors import CorruptData, WrittenByOlder
-from appliance.replication.membership.old_levels import find_old_raise, is_old
+from appliance.errors import Fatal, WrittenByOlder
+from appliance.replication.old_levels import find_old_raise, is_old
 from appliance.state import StateMachine
 from appliance.state.layouts import FEATURES_KEY, decode_features
 from appliance.state.operations import encode_command, raise_feature_level
@@ -26,16 +26,19 @@ def refuse_old_directory(data: Path) -> None:
     """Raise WrittenByOlder if a directory's checkpoint has an old level, or a start would replay entries of one."""
     if stored_identity(data) is None:
         return
-    # Whoever opens the directory finds the damage too, and knows what to do about it.
-    with suppress(CorruptData):
-        if is_old(level := _first_level(data)):
-            salvage = f"sudo raftberry backup --data {shell_word(str(data))} --salvage FILE"
-            raise WrittenByOlder(
-                f"{data} holds data of feature level {level}, from a release before 0.8.0: nothing was changed; run "
-                f"0.8.0 on all members until the cluster has level {features.OLDEST}, which it gets as soon as all "
-                f"are connected, and stop it cleanly. If you cannot, save the data with `{salvage}`, and make a new "
-                "cluster with `sudo raftberry restore FILE`. The manual's run/upgrade.md has the steps"
-            )
+    try:
+        level = _first_level(data)
+    except Fatal:
+        # Whoever opens the directory meets that damage or later format too, and knows what to do about it.
+        return
+    if is_old(level):
+        salvage = f"sudo raftberry backup --data {shell_word(str(data))} --salvage FILE"
+        raise WrittenByOlder(
+            f"{data} holds data of feature level {level}, from a release before 0.8.0: nothing was changed; run "
+            f"0.8.0 on all members until the cluster has level {features.OLDEST}, which it gets as soon as all "
+            f"are connected, and stop it cleanly. If you cannot, save the data with `{salvage}`, and make a new "
+            "cluster with `sudo raftberry restore FILE`. The manual's run/upgrade.md has the steps"
+        )
 
 
 def _first_level(data: Path) -> int:

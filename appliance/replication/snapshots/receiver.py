@@ -19,7 +19,7 @@ from appliance.consensus.snapshot_chunks import RecordDecoder, checksum
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import MIB
 from appliance.model import MemberId, Position
-from appliance.replication.membership.old_levels import is_old
+from appliance.replication.old_levels import is_old
 from appliance.replication.scheduler import Event, Scheduler
 from appliance.replication.snapshots.sender import TransferProgress
 from appliance.replication.snapshots.timeouts import GIVE_UP_NS

@@ -7,8 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from appliance.errors import OutcomeUnknown
+from appliance.errors import ConditionFailed, OutcomeUnknown
 from appliance.ingest.left_out import LeftOut
+from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.placement import LAST_MOMENTS_NS, LEAD_NS
 from appliance.mqtt.converter import MessageConverter
@@ -17,6 +18,8 @@ from appliance.node.yielding import run_steps
 from appliance.replication.clocks.guess import ArrivalTime
 from appliance.state.settings.operations import set_broker
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.encoding.batch_codec import encode_batch
+from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile
@@ -159,3 +162,21 @@ async def test_the_converter_tells_a_time_of_arrival_from_a_devices(
             message.arrived_ns = node.clock.monotonic_ns()
             rows += await run_steps(converter.convert(message))
         assert [isinstance(time_ns, ArrivalTime) for _, time_ns, _ in rows] == are_arrivals
+
+
+@pytest.mark.parametrize("is_current", [False, True])
+async def test_the_checksum_in_a_stored_merge_counts(is_current: bool) -> None:
+    async with with_successor() as node:
+        operation = Operation()
+        change = operation.change_broker
+        change.spool.writer = change.spool.first_number = change.spool.last_number = 1
+        change.spool.latest_checksum = at(20 if is_current else 10)
+        batch = RowBatch(NamedRows()).build(node.state, [(SERIES, at(25), 102.0)])
+        assert batch is not None
+        encode_batch(batch, change.readings)
+        if is_current:
+            await node.commit(operation)
+        else:
+            with pytest.raises(ConditionFailed):
+                await node.commit(operation)
+        assert node.state.reading_count == len(STORED) + is_current
