@@ -6,6 +6,7 @@ field's type is queried. A field may have another type in each week, and a query
 
 from __future__ import annotations
 
+import importlib
 import socket
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -13,14 +14,13 @@ from contextlib import closing
 from functools import partial
 from http import HTTPStatus
 from itertools import compress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlencode
 
 import msgspec
 import numpy as np
 from msgspec import Struct
 
-from appliance.host.http.client import HttpConnection
 from appliance.ingest.readings import Field
 from appliance.names.buckets import Bucket
 from appliance.names.from_tags import series_name
@@ -32,6 +32,9 @@ from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.influx_address import PORT, basic_login, split_address
 from appliance.util.batched import batched
 from appliance.util.tls_trust import client_context
+
+if TYPE_CHECKING:
+    from appliance.host.http.client import HttpConnection
 
 ROWS_AT_ONCE: Final = 10_000
 """The chunk size of responses, which bounds memory."""
@@ -142,7 +145,9 @@ class _Server:
     def __init__(self, database: Database, password: str) -> None:
         host, port = database.host, database.port
         connect = partial(socket.create_connection, (host, port), RESPONSE_S_MAX)
-        self._connection = HttpConnection(
+        # Loading urllib3 would take a tenth of the time of a small file's import.
+        client = importlib.import_module("appliance.host.http.client")
+        self._connection: HttpConnection = client.HttpConnection(
             host, port, connect, client_context() if database.is_encrypted else None
         )
         self._headers: dict[str, str] = {}

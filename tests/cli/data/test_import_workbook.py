@@ -209,7 +209,7 @@ def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_
     assert "the workbook is damaged or cut off" in raftberry("import", str(path)).err
 
 
-def test_the_command_does_not_load_the_library_before_it_meets_a_workbook() -> None:
+def test_the_command_loads_large_libraries_only_when_it_needs_them() -> None:
     code = "import sys, appliance.cli.data.importing.command\n"
-    code += "sys.exit(bool({'openpyxl', 'appliance.state'} & {*sys.modules}))"
+    code += "sys.exit(bool({'openpyxl', 'urllib3', 'appliance.state'} & {*sys.modules}))"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -50,7 +50,8 @@ def find_twin(
 
     Return `local` if there is none.
     """
-    rows = np.unique(np.linspace(0, block.row_count - 1, SAMPLE_ROWS).astype(np.intp)).tolist()
+    # np.unique would load numpy.ma, which takes longer than parsing a small file.
+    rows = sorted(set(np.linspace(0, block.row_count - 1, SAMPLE_ROWS).astype(np.intp).tolist()))
     cells = [" ".join(block.cell(row, index).strip() for index in local) for row in rows]
     own_name = names[local[0]].casefold()
     if _NAMES_UTC.search(own_name):
