@@ -218,6 +218,8 @@ def run(arguments: Sequence[str]) -> int:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     os.environ[CIPHERS_VARIABLE] = RESTRICTED_CIPHERS
     os.environ.setdefault(RESOLVER_VARIABLE, SYSTEM_RESOLVER)
+    # No command does linear algebra, and each idle thread of numpy's OpenBLAS would spin for 0.1 s at its start.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     try:
         status = cli.main(args=list(arguments), prog_name="raftberry", standalone_mode=False)
         sys.stdout.flush()
