@@ -184,7 +184,6 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "roll_up_refused": _private(WARNING),
     # Series and devices
     "series_limit": _private(CRITICAL, Notify(LEADER, "the series no longer run out", CHORE_NS)),
-    "databases_collide": _private(CRITICAL, Notify(NODE, "it no longer reports databases that share a series")),
     "tag_changes": _private(WARNING),
     "origin_left_out": _private(WARNING),
     "origins_full": _private(WARNING),

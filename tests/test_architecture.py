@@ -62,7 +62,7 @@ INNER_ORDER = {
     "alarms": ["", "notify"],
     "node": [
         "", "membership", "access", "reads", "status", "recovery", "salvage",
-        "runtime", "links", "standby", "interfaces", "recovery/last_backup",
+        "runtime", "links", "standby", "interfaces", "http_barrier", "span_deletes", "recovery/last_backup",
     ],
 }  # fmt: skip
 """The folders of a package, lowest first. "" stands for the modules that lie in the package itself."""

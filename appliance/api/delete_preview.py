@@ -10,10 +10,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from appliance.api import validate
-from appliance.api.span_deletes import spans_to_delete
 from appliance.api.spelled_globs import stored_globs
 from appliance.model import TEXT_TYPE
 from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
+from appliance.node.span_deletes import spans_to_delete
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import SeriesInfo

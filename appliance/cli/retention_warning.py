@@ -10,6 +10,7 @@ from appliance.cli.common import note
 from appliance.errors import RaftberryError
 from appliance.names.glob_index import GlobIndex, glob_precedence
 from appliance.names.roll_ups import CalendarWidth, Width, rolled_from
+from appliance.names.twins import split_twin
 from appliance.rpc.methods import LIST_POLICIES
 from appliance.times.calendar_windows import parse_step
 from raftberry.v1 import policy_pb2
@@ -35,7 +36,8 @@ class KeepTimes:
         source, width = rolled_from(metric)
         if isinstance(width, CalendarWidth) and width.zone not in self._zones:
             source, width = metric, None
-        matching = dict(self._policies.matching(sensor, source))
+        sensors = {sensor, split_twin(sensor)[0]}
+        matching = dict(found for one in sensors for found in self._policies.matching(one, source))
         if not matching:
             return 0
         policy = matching[min(matching, key=glob_precedence)]

@@ -263,7 +263,6 @@ def assemble(
     node.other_problems.append(inheritance.problems)
     node.other_problems.append(name_clash.problems)
     node.other_problems.append(partial(_target_problems, core))
-    node.other_problems.append(lambda: ingest.collisions.problems(node.state, time.monotonic_ns()))
     node.other_problems.append(memory_problems(config.data).copy)
     parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls, name_clash, inheritance)
     core.events.listeners.append(_event_logger(core))

@@ -10,7 +10,7 @@ from typing import Final
 from appliance.influxql.costs import Context
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.matching import match_of
-from appliance.names.buckets import Bucket, names_test
+from appliance.names.buckets import Bucket
 from appliance.node.yielding import maybe_yield
 from appliance.tsdb.index.inherited import with_inherited
 from appliance.tsdb.index.search import Schema, Search, both_visible
@@ -29,7 +29,7 @@ class Catalog:
     def __init__(self, context: Context, view: IndexView, buckets: Collection[Bucket]) -> None:
         budget = context.budget
         self._memory = context.memory
-        is_visible = both_visible(context.is_visible, names_test(context.separated, buckets))
+        is_visible = both_visible(context.is_visible, context.names_test(buckets))
         self.search = Search(view, is_visible, partial(match_of, budget=budget), budget.check)
 
     def schemas(

@@ -33,8 +33,8 @@ from appliance.influxql.parser import parse_query
 from appliance.influxql.select import answer
 from appliance.influxql.statements import CreateDatabase, ShowDatabases, Statement
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
+from appliance.node.http_barrier import read_barrier
 from appliance.node.interfaces import Authorizer, IsVisible
-from appliance.node.reads.http_barrier import read_barrier
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 

@@ -31,7 +31,7 @@ from appliance.influxql.finding import Catalog, size_of
 from appliance.influxql.functions import FUNCTIONS, Math, Transform
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.show_times import whole_weeks
-from appliance.names.buckets import Bucket, names_test
+from appliance.names.buckets import Bucket
 from appliance.names.origins import FieldType
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging
@@ -264,7 +264,7 @@ class Planner:
         fields = frozenset(name.text for name in names if name.role == "field")
         context = self._context
         for measurement, bucket in context.budget.checked(_measurements(plan.statement) if fields else ()):
-            is_visible = names_test(context.separated, [context.completed(bucket)])
+            is_visible = context.names_test([context.completed(bucket)])
             selector = Selector(
                 measurement, fields, tag_condition, tag_keys, tag_keys - self._names, is_visible=is_visible
             )

@@ -16,9 +16,7 @@ from appliance.influxql.results import Table
 from appliance.influxql.show_rows import Row, ShowSearch
 from appliance.influxql.show_times import written_in
 from appliance.influxql.statements import ShowFieldKeys, ShowSeries, ShowStored
-from appliance.names.buckets import Bucket
-
-DATABASE: Final = "raftberry"
+from appliance.names.buckets import DEFAULT_DATABASE, Bucket
 
 SORTED_AT_ONCE: Final = 2_000
 """The number of rows in one call of `sorted`. Meanwhile no other thread runs."""
@@ -30,7 +28,9 @@ PACKED_AT_ONCE: Final = 32
 def databases(context: Context) -> Table:
     """Return the table of SHOW DATABASES: "raftberry", the request's, and for a reader of all the separate ones."""
     buckets = [Bucket(), context.bucket, *sorted(() if context.is_visible else context.separated)]
-    return Table("databases", ("name",), [*dict.fromkeys((one.database or DATABASE,) for one in buckets)])
+    return Table(
+        "databases", ("name",), [*dict.fromkeys((one.database or DEFAULT_DATABASE,) for one in buckets)]
+    )
 
 
 def retention_policies(context: Context, named: Bucket) -> Table:

@@ -14,6 +14,7 @@ import numpy as np
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.ingest.conflicts import Writer
 from appliance.ingest.conversion import Mask, convert
 from appliance.ingest.known_fields import KnownFields, version_of
 from appliance.ingest.left_out import FORBIDDEN, REFUSED, ROUNDED, TEXT, Losses
@@ -60,7 +61,12 @@ class BatchBuilder:
         """After `build`, the batch. None if all readings are left out."""
 
     def build(
-        self, known: KnownFields, caller: Caller, limits_met: dict[int, str], times: MissingTimes | None
+        self,
+        known: KnownFields,
+        caller: Caller,
+        limits_met: dict[int, str],
+        times: MissingTimes | None,
+        writer: Writer | None = None,
     ) -> Steps[None]:
         """Look up the readings' series, convert their values, and set `batch`, in short steps. Raises NotApplied.
 
@@ -71,7 +77,7 @@ class BatchBuilder:
         ids = known.ids_of(self.readings.fields, self._state)
         lookup = None
         if np.count_nonzero(ids) < len(ids):
-            lookup = SeriesLookup(self._state, caller, limits_met)
+            lookup = SeriesLookup(self._state, caller, limits_met, writer)
             self.count = yield from lookup.fill(self.readings, ids, is_atomic=self._is_atomic)
             self._cut()
             ids = ids[: self.count]

@@ -76,6 +76,10 @@ class KnownFields:
             self._fields = np.insert(self._fields, at[is_new], fields[is_new])
             self._ids = np.insert(self._ids, at[is_new], ids[is_new])
 
+    def forget(self, ids: SeriesIds) -> None:
+        """Drop the fields of these series, so that they are looked up again."""
+        self._ids[np.isin(self._ids, ids)] = 0
+
     def _follow(self, state: StateMachine) -> None:
         generation, replaced_count = self._version
         if state.ref_generation is not generation or state.origins.replaced_count != replaced_count:

@@ -1,4 +1,5 @@
-"""InfluxDB's databases and retention policies. All share their series, except those that the owner has separated.
+"""InfluxDB's databases and retention policies. All share their series, except for twins (twins.py), and those
+that the owner has separated.
 
 A separated bucket has a prefix, with which the names of its sensors begin. Invariant: no prefix begins with another,
 so each sensor belongs to one. Pure functions.
@@ -7,10 +8,12 @@ so each sensor belongs to one. Pure functions.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from appliance.names.from_tags import sensor_name
 from appliance.util.shell import shell_command
+
+DEFAULT_DATABASE: Final = "raftberry"
 
 
 class Bucket(NamedTuple):

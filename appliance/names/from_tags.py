@@ -91,12 +91,17 @@ def series_name(measurement: str, tags: Mapping[str, str], field: str) -> tuple[
 
 def sensor_name(text: str) -> str:
     """Return the text as a valid name of a sensor: escaped, and shortened to 200 bytes."""
-    return _cut(_escaped(text), limits.NAME_BYTES_MAX)
+    return shortened(text, limits.NAME_BYTES_MAX)
+
+
+def shortened(text: str, bytes_max: int) -> str:
+    """Return the text as a valid part of a name: escaped, and shortened to `bytes_max` bytes."""
+    return _cut(_escaped(text), bytes_max)
 
 
 def metric_name(text: str) -> str:
     """Return the text as a valid name of a metric: escaped, and shortened to 180 bytes."""
-    return _cut(_escaped(text), METRIC_BYTES_MAX)
+    return shortened(text, METRIC_BYTES_MAX)
 
 
 def switch_value(text: str) -> float | None:

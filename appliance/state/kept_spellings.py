@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from appliance.names.globs import matcher
 from appliance.names.spelling import composed
+from appliance.state.settings.writers import exists
 from appliance.state.tables import Tables
-from appliance.tsdb.encoding.series_keys import key_of, text_key
 
 
 def keeps_spelling(tables: Tables, sensor: str, metric: str) -> bool:
@@ -17,17 +17,11 @@ def keeps_spelling(tables: Tables, sensor: str, metric: str) -> bool:
 
     It must if it is stored under them, or if normalising them would take it away from its policy or an alarm.
     """
-    if _exists(tables, sensor, metric):
+    if exists(tables.series, sensor, metric):
         return True
-    if _exists(tables, composed(sensor), composed(metric)):
+    if exists(tables.series, composed(sensor), composed(metric)):
         return False
     return _would_lose_policy(tables, sensor, metric) or _would_lose_alarm(tables, sensor, metric)
-
-
-def _exists(tables: Tables, sensor: str, metric: str) -> bool:
-    """Return whether a series of numbers or of text has these names."""
-    key = key_of(sensor, metric)
-    return key in tables.series.rows or text_key(key) in tables.series.rows
 
 
 def _would_lose_policy(tables: Tables, sensor: str, metric: str) -> bool:

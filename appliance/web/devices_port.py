@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
-from appliance.ingest.appender import IngestNode
 from appliance.ingest.http.tokens import WriteOnlyAccess
 from appliance.ingest.influx.handler import SharedIngest, WriteEndpoints
 from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.node.interfaces import Authorizer
+from appliance.node.standby import AnyNode
 from appliance.web.server.gate import Gate
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
@@ -21,7 +21,7 @@ CONNECTIONS_MAX: Final = 1_200
 
 @asynccontextmanager
 async def open_devices(
-    address: str, node: IngestNode, access: Authorizer, common: SharedIngest, *, is_any_host_allowed: bool
+    address: str, node: AnyNode, access: Authorizer, common: SharedIngest, *, is_any_host_allowed: bool
 ) -> AsyncIterator[None]:
     """Serve the port while the body runs, unless `address` is empty.
 

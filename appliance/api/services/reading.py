@@ -30,7 +30,6 @@ from appliance.api.delete_preview import find_only_copies, span_to_delete, spell
 from appliance.api.repeatable import commit_if_changed
 from appliance.api.services.correction import previewed
 from appliance.api.slices import result_batches
-from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import listable, readable, stored_globs
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.api.watching import FanOut, run_watch
@@ -46,6 +45,7 @@ from appliance.names.spelling import composed, is_same_unit, kept_name
 from appliance.node.access.access import token_of
 from appliance.node.reads.newest import inherited_latest, is_corrected, newest, with_inherited
 from appliance.node.reads.series_search import Search, series_filter
+from appliance.node.span_deletes import delete_span
 from appliance.node.standby import AnyNode
 from appliance.node.status.arrivals import Sender
 from appliance.node.yielding import run_steps

@@ -19,6 +19,7 @@ from appliance.errors import NoLeader, PermissionDenied, RateLimited, Unauthenti
 from appliance.limits import SCOPE_BYTES_MAX, TOKENS_MAX
 from appliance.names.globs import is_pattern, matcher
 from appliance.names.spelling import spellings
+from appliance.names.twins import split_twin
 from appliance.node.access.tokens import hash_bearer
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
@@ -368,7 +369,7 @@ class Bucket:
 
 
 class _Scopes(Struct):
-    """A predicate that matches SENSOR/METRIC against globs, and caches its results."""
+    """A predicate that matches SENSOR/METRIC against globs, also for twins, and caches its results."""
 
     matchers: tuple[Callable[[str], object], ...]
     known: dict[tuple[str, str], bool]
@@ -377,8 +378,8 @@ class _Scopes(Struct):
         series = (sensor, metric)
         answer = self.known.get(series)
         if answer is None:
-            text = f"{sensor}/{metric}"
-            answer = any(matches(text) for matches in self.matchers)
+            texts = {f"{sensor}/{metric}", f"{split_twin(sensor)[0]}/{metric}"}
+            answer = any(matches(text) for text in texts for matches in self.matchers)
             if len(self.known) >= SERIES_REMEMBERED_MAX:
                 self.known.clear()
             self.known[series] = answer

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from appliance.names.globs import matcher
+from appliance.names.twins import split_twin
 from appliance.replication.parts import NodeParts
 from appliance.state import StateMachine
 from appliance.state.alarms.rules import Rule
@@ -91,7 +92,11 @@ class WatchedRollUps:
         tests = [(matcher(rule.sensor), matcher(rule.metric.partition("@")[0] + "*")) for rule in rules]
         for sensor, metric in map(names_of, self._node.state.series_keys()):
             state = self._node.state
-            may_be_watched = any(is_sensor(sensor) and is_metric(metric) for is_sensor, is_metric in tests)
+            original = split_twin(sensor)[0]
+            may_be_watched = any(
+                is_metric(metric) and (is_sensor(sensor) or is_sensor(original))
+                for is_sensor, is_metric in tests
+            )
             series = state.find_series(sensor, metric) if may_be_watched else None
             policy = (
                 series and state.retention.is_source(series) and state.retention.policies.find(sensor, metric)

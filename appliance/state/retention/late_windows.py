@@ -5,7 +5,7 @@ gone, and nothing tells whether the present ones are among those.
 
 Readings are gone if some of their window were dropped, or if its stored count exceeds the readings that it has now: the
 roll-up was imported, or the series was deleted or salvaged. A reading that was corrected to NaN still counts, and the
-delete of a span takes its windows along (api/span_deletes.py). Called on a pool thread.
+delete of a span takes its windows along (node/span_deletes.py). Called on a pool thread.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@
     p          the prefix of discovery topics as text
     s          MqttSource
     u NAME     MqttUser
+    w, x, y    the writers of series (writers.py)
 
 Invariant: the epoch never falls, and at most one boot of one member is named in an epoch. A setting that has its
 default has no record. Loop thread only.
@@ -58,6 +59,7 @@ from appliance.state.settings.values import (
     check_discovery_prefix,
     checked_switches,
 )
+from appliance.state.settings.writers import WRITER_KINDS, WriterTable
 from raftberry.internal.v1 import settings_pb2
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches, ClusterInheritance, LastBackup, ServingNode
 
@@ -78,6 +80,7 @@ _KINDS: Final = (
     *(_ADDRESS, _BROKER, _DATABASE, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
     *(_BACKUP_SCHEDULE, LAST_BACKUP_KEY, _NO_BACKUP_REMINDER, _HEARTBEAT_ID, _INHERITANCE),
     *FORWARDING_KINDS,
+    *WRITER_KINDS,
 )
 
 
@@ -106,6 +109,9 @@ class SettingsTable:
         self.record_set = RecordSet()
         self.forwarding = ForwardingTable(self.record_set)
         """It has an operation of its own, and its frequent changes leave `version` as it is."""
+
+        self.writers = WriterTable(self.record_set)
+        """Writes of readings change it, and leave `version` as it is too."""
 
     @property
     def epoch(self) -> int:
@@ -333,6 +339,8 @@ class SettingsTable:
             self.inheritance = _checked_inheritance(ClusterInheritance.FromString(content))
         elif key[:1] in FORWARDING_KINDS:
             self.forwarding.load(key, content)
+        elif key[:1] in WRITER_KINDS:
+            self.writers.load(key, content)
         elif key == _SOURCE:
             self.source = StoredSource.of(settings_pb2.MqttSource.FromString(content))
         else:

@@ -62,12 +62,18 @@ def ids_of(table: SeriesTable, keys: Sequence[SeriesKey]) -> SeriesIds:
     return np.where((rows >= 0) & (kinds != NO_KIND), array[REF][rows] << KIND_BITS | kinds, 0)
 
 
+def refs_of(table: SeriesTable, batch: Batch) -> SeriesIds:
+    """Return the ref of each reading's series, or 0 for a named one that has no readings yet."""
+    refs = batch.series >> KIND_BITS
+    if batch.names:
+        is_named = refs < 0
+        refs[is_named] = ids_of(table, batch.names)[~refs[is_named]] >> KIND_BITS
+    return refs
+
+
 def follows_last_readings(table: SeriesTable, batch: Batch) -> bool:
     """Return whether each reading has a series of its type, and is later than that series' last. It reads no block."""
-    refs = batch.series >> KIND_BITS
-    is_named = refs < 0
-    refs[is_named] = ids_of(table, batch.names)[~refs[is_named]] >> KIND_BITS
-    rows, is_known = table.stats.rows_of(refs)
+    rows, is_known = table.stats.rows_of(refs_of(table, batch))
     array = table.stats.array
     has_series = is_known & (array[KIND].take(rows) == batch.series & KIND_MASK)
     return bool((has_series & (batch.times > array[LAST_TIME].take(rows))).all())

@@ -27,8 +27,8 @@ from appliance.errors import InvalidArgument, RaftberryError, Unauthenticated
 from appliance.host.streamed_response import StreamedResponse
 from appliance.limits import NAME_BYTES_MAX
 from appliance.model import TEXT_TYPE
+from appliance.node import http_barrier
 from appliance.node.access.access import Caller
-from appliance.node.reads import http_barrier
 from appliance.node.reads.scan import RunningScan
 from appliance.node.reads.series_search import search_for
 from appliance.node.standby import AnyNode

@@ -195,7 +195,7 @@ class Owner(Client):
                 return delete_correction(correction_id)
 
     def _span_delete(self, request: DeleteSpan) -> command_pb2.Operation | None:
-        """Build the operation from the state of any node, as api/span_deletes.py does. None: there is nothing to do."""
+        """Build the operation from the state of any node, as node/span_deletes.py does. None: nothing is to do."""
         process = self._rng.choice(self._machines).process
         if process is None:
             return None

@@ -109,3 +109,12 @@ def test_an_entity_of_a_separate_database_keeps_its_name_in_another_cluster():
     readings = one(value=1.0)
     readings.sensor = "db:a/sensor.a"
     assert form.lines(readings) == ["m,sensor=db:a/sensor.a value=1.0 7\n"]
+
+
+@pytest.mark.parametrize(("sensors", "tag"), [("*", ",raftberry_prefix=db:b/"), ("*@db:b", "")])
+def test_a_twin_is_tagged_unless_it_is_sent_alone(sensors, tag):
+    origins = (origin(FieldType.FLOAT, host="pi"),)
+    form = WrittenLineFormat({}, lambda: Dialect.INFLUXDB, lambda _: origins, say=print, sensors=sensors)
+    readings = one(value=1.0)
+    readings.sensor = "pi@db:b"
+    assert form.lines(readings) == [f"cpu,host=pi{tag} used=1.0 7\n"]

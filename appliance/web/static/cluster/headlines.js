@@ -76,7 +76,6 @@ const HEADLINES = {
   roll_up_refused: "A roll-up cannot be written.",
   // Series and devices
   series_limit: "The number of series is at or near its limit.",
-  databases_collide: "Two databases write to the same series.",
   tag_changes: "A tag of a series keeps changing.",
   origin_left_out: "InfluxQL does not find a series by all its tags.",
   origins_full: "The space for tags is running out.",

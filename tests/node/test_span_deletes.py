@@ -7,9 +7,9 @@ import math
 
 import pytest
 
-from appliance.api import span_deletes
-from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed, Overloaded
+from appliance.node import span_deletes
+from appliance.node.span_deletes import TRIES_MAX, delete_span
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.stats import NOTHING_WRITTEN

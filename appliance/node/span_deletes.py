@@ -16,18 +16,19 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from appliance.api.slices import result_batches
 from appliance.errors import ConditionFailed
 from appliance.model import FLOAT_TYPE, TEXT_TYPE, Position
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import ALL_FIGURES, Width, roll_up_metric
 from appliance.node.reads.newest import first_result
+from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
-from appliance.node.yielding import maybe_yield
+from appliance.node.yielding import yielding
 from appliance.state import SeriesInfo, SeriesLatest
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.series.present_readings import bits_of_value
 from raftberry.internal.v1 import command_pb2
@@ -66,15 +67,39 @@ async def delete_span(
     series_count = 0
     reading_count = 0
     for info, its_span, is_matched in await spans_to_delete(node, sensor, metric, span):
-        cut = await _cut_windows(node, info, span) if is_matched else []
-        # Before, so that a delete that is interrupted can be repeated. After, as a roll-up may have run meanwhile.
-        await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
-        count = await _delete(node, info, its_span, deadline_ns=deadline_ns)
-        await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
-        if count and is_matched:
+        if not is_matched:
+            await _delete(node, info, its_span, deadline_ns=deadline_ns)
+        elif count := await _delete_with_cut_windows(node, info, span, deadline_ns=deadline_ns):
             series_count += 1
             reading_count += count
     return Deleted(node.state.position, series_count, reading_count)
+
+
+async def delete_moved(node: AnyNode, names: Names, span: Span, *, is_text: bool, writer: str) -> None:
+    """Delete the readings of a series that a writer has taken to its twin, and their roll-up windows.
+
+    Raises ConditionFailed if the series has gone back to its former holder, whose readings the span may have by now.
+    """
+    # The windows go first, because the former holder may write as soon as the readings are gone.
+    for info, its_span, is_matched in reversed(await spans_to_delete(node, *names, span)):
+        if (info.value_type is TEXT_TYPE) != is_text:
+            continue
+        if is_matched:
+            await _delete_with_cut_windows(node, info, span, deadline_ns=None, writer=writer)
+        else:
+            node.state.settings.writers.check_move(node.state.find_series(*names), writer)
+            await _delete(node, info, its_span, deadline_ns=None)
+
+
+async def _delete_with_cut_windows(
+    node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None, writer: str = ""
+) -> int:
+    cut = await _cut_windows(node, info, span)
+    # Before, so that a delete that is interrupted can be repeated. After, as a roll-up may have run meanwhile.
+    await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
+    count = await _delete(node, info, span, deadline_ns=deadline_ns, writer=writer)
+    await _delete_outdated(node, info, cut, deadline_ns=deadline_ns)
+    return count
 
 
 async def spans_to_delete(
@@ -90,18 +115,17 @@ async def spans_to_delete(
     matching: list[SeriesInfo] = []
     roll_ups: defaultdict[tuple[str, str], list[tuple[SeriesInfo, RollUpWindows]]] = defaultdict(list)
     with await node.reserve_listing(sensor, "*") as reservation:
-        async for group in result_batches(
-            node.state.begin_series(sensor, "*", include_text=True), reservation
-        ):
-            for info in group:
-                name, width = policies.rolled_from(info.metric)
-                if width and info.value_type is not TEXT_TYPE:
-                    roll_ups[info.sensor, name].append((info, policies.zones.windows_of(width)))
-                if info.first_time is None or info.last_time is None:
-                    continue
-                if is_wanted(info.metric) and span.meets(info.first_time, info.last_time):
-                    matching.append(info)
-            await maybe_yield()
+        listed = node.state.begin_series(sensor, "*", include_text=True)
+        await capture(listed)
+        reservation.keep(listed.taken_count)
+        async for info in yielding(listed.results()):
+            name, width = policies.rolled_from(info.metric)
+            if width and info.value_type is not TEXT_TYPE:
+                roll_ups[info.sensor, name].append((info, policies.zones.windows_of(width)))
+            if info.first_time is None or info.last_time is None:
+                continue
+            if is_wanted(info.metric) and span.meets(info.first_time, info.last_time):
+                matching.append(info)
     found: list[tuple[SeriesInfo, Span, bool]] = []
     for info in matching:
         found.append((info, span, True))
@@ -149,7 +173,9 @@ async def _delete_outdated(
                 await _delete(node, rolled, Span(begin, begin), deadline_ns=deadline_ns)
 
 
-async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
+async def _delete(
+    node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None, writer: str = ""
+) -> int:
     """Delete one series' readings in `span`, retrying after concurrent writes. Return the number deleted."""
     is_text = info.value_type is TEXT_TYPE
     for tries_left in reversed(range(TRIES_MAX)):
@@ -194,7 +220,9 @@ async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: i
             else:
                 operation.kept.last_value = bits_of_value(last.value) % (1 << 64)
         try:
-            await node.write(command_pb2.Operation(delete_readings=operation), deadline_ns=deadline_ns)
+            await node.write(
+                command_pb2.Operation(delete_readings=operation, writer=writer), deadline_ns=deadline_ns
+            )
         except ConditionFailed:
             if not tries_left:
                 raise
