@@ -5,6 +5,7 @@ They are values only: nothing here does I/O, reads a clock or guards state.
 
 from __future__ import annotations
 
+import re
 from enum import Enum, IntEnum, StrEnum
 from typing import Final, NewType
 
@@ -33,6 +34,8 @@ CONFIGURATION = b"\2"
 
 IMPORT_PRODUCER_PREFIX: Final = "import-"
 """With 32 hex digits, the producer id of `raftberry import`. Nodes tell imported readings by it."""
+
+IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
 
 NODE_HOST = "raftberry.internal"
 """A host name in every node's certificate. Clients check it and the CA, because a node's address may change."""

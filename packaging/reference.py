@@ -55,7 +55,8 @@ Every node describes its own API, so a tool such as `grpcurl` needs no .proto fi
 A request holds `Readings` messages in any order, and each message holds readings of one series.
 
 - A reading that has its own time needs no sequence number, because a repeated reading replaces itself. The time is in
-  nanoseconds. A time in seconds or milliseconds is stored in 1970.
+  nanoseconds. A request is refused with `INVALID_ARGUMENT` if a time is one of the years 2000 to 2099 in seconds,
+  milliseconds or microseconds. Other small numbers, such as a counter from 0, are stored in 1970.
 - A reading without a time gets [the cluster's time](cluster.md#the-clusters-time). Such a write counts
   once, through whichever node it is repeated, if it has a `producer_id` and a `sequence` above 0.
 - **Take a new producer id at each start**, such as a name with random digits. A write that reuses a number of the last

@@ -88,6 +88,7 @@ OUTSIDE = {
         "google.rpc",
         "numpy",
         "raftberry_grpc.channels",
+        "raftberry_grpc.time_units",
     },
     "peers": {"grpc", "raftberry_grpc.channels"},
     "mqtt": {"numpy", "paho"},

@@ -453,6 +453,36 @@ def test_a_slow_cluster_gets_small_requests_without_a_pause(monkeypatch):
     assert 100_000 < max(sizes) < 150_000
 
 
+@pytest.mark.parametrize(
+    ("unit", "per_s"), [("seconds", 1), ("milliseconds", 10**3), ("microseconds", 10**6)]
+)
+def test_a_time_of_this_century_in_another_unit_is_refused_by_name(client, node, unit, per_s):
+    first, end = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) * per_s for year in (2000, 2100))
+    for wrong in (first, end - 1):
+        with pytest.raises(ValueError, match=f"is in {unit},"):
+            client.write("pump", {"bar": 1}, wrong)
+        with pytest.raises(ValueError, match=f"is in {unit},"):
+            client.write_many("pump", "bar", np.array([0, wrong, T]), [1, 2, 3])
+        with pytest.raises(ValueError, match=f"is in {unit},"):
+            client.query(start=wrong)
+    client.write_many("pump", "bar", [1, first - 1, end], [1, 2, 3])
+    assert client.flush(LONG_S)
+    assert node.series == {("pump", "bar"): {1: 1, first - 1: 2, end: 3}}
+
+
+def test_a_time_in_seconds_in_an_old_spool_costs_no_other_reading(node, tmp_path, reported):
+    spool = base.Spool(tmp_path / "s")
+    spool.add(
+        [base.Column((base.series_of("pump", "bar"), base.FLOAT), [(T, 1), (T // 10**9, 2), (T + 1, 3)])]
+    )
+    spool.close()
+    with Client(node.address, spool=tmp_path / "s", on_error=reported.append) as client:
+        assert not client.flush(LONG_S)
+        assert client.waiting == 0
+    assert node.series == {("pump", "bar"): {T: 1, T + 1: 3}}
+    assert [values(one.readings) for one in reported] == [[2]]
+
+
 def test_times_may_be_datetimes_with_a_zone(client, node):
     when = datetime.fromtimestamp(T // 10**9, ZoneInfo("Asia/Tokyo")) + timedelta(microseconds=1)
     client.write("pump", {"bar": 1}, when)

@@ -52,15 +52,6 @@ def note_refusal(arrivals: Arrivals, sender: Sender, code: StatusCode, message: 
     arrivals.note_refusal(sender, _REASONS.get(code, Reason.UNAVAILABLE), message)
 
 
-def note_time_in_1970(arrivals: Arrivals, sender: Sender, time_ns: int) -> None:
-    """Warn of a time in the wrong unit. Unlike line protocol, gRPC accepts it, and programs may rely on that."""
-    detail = (
-        f"time_unix_nano {time_ns} puts a reading into 1970: send nanoseconds, not seconds or milliseconds, "
-        "and check that the device's clock is set"
-    )
-    arrivals.note_refusal(sender, Reason.WRONG_TIME, detail)
-
-
 def note_end(arrivals: Arrivals, call: Context) -> None:
     """Record an ended call in the arrivals as a refusal, if it was a write and has failed."""
     if call.details() and call.method in _WRITES:

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.write.arrivals import note_time_in_1970
+from appliance.api.write.early_times import check_early_times
 from appliance.api.write.known_requests import Signature
 from appliance.api.write.numbers import FewElements, read_rest
 from appliance.ingest.influx.values import YEAR_1970_NS
@@ -75,7 +75,7 @@ class SmallRequests:
     ) -> command_pb2.Operation | None:
         """Return the operation of a request that differs from an earlier one only in times, values and producer.
 
-        None for any other. Raises InvalidArgument for a wrong producer.
+        None for any other. Raises InvalidArgument for a wrong producer or unit of time.
         """
         form = self._forms.get(signature)
         if form is None or self._ref_generation is not self._node.state.ref_generation:
@@ -123,8 +123,8 @@ class SmallRequests:
     ) -> command_pb2.Operation:
         times, values = b"".join(parts[1::4]), b"".join(parts[3::4])
         # Read as unsigned, the times before 1970 are the largest.
-        if sender and (earliest := min(memoryview(times).cast("Q"))) < YEAR_1970_NS:
-            note_time_in_1970(self._node.arrivals, sender, earliest)
+        if min(memoryview(times).cast("Q")) < YEAR_1970_NS:
+            check_early_times(self._node, sender, np.frombuffer(times, np.int64), producer_id)
         operation = command_pb2.Operation()
         write = operation.write_batch
         write.count = form.count

@@ -15,13 +15,11 @@ from urllib.parse import quote
 import raftberry_client as base
 from raftberry_client import EXACT_INTEGER, FLOAT, TEXT, Column, Key
 from raftberry_grpc.records import EPOCH, log
+from raftberry_grpc.time_units import WRONG_UNITS_END, unit_complaint
 
 NAME_BYTES_MAX: Final = 200
 EXACT_MAX: Final = 2**53
 """Up to here, a float holds every integer."""
-
-PLAUSIBLE_NS: Final = 10**16
-"""April 1970. Today's time in seconds, milliseconds or microseconds is less."""
 
 _NOT_IN_NAMES: Final = re.compile(r"[*?[\x00-\x1f\x7f-\x9f]")
 
@@ -68,8 +66,8 @@ def checked_time(time_ns: Any) -> int:
         )
     if not -(2**63) < time_ns < 2**63 - 1:
         raise ValueError(f"the time {time_ns} is outside the years 1677 to 2262")
-    if 0 < time_ns < PLAUSIBLE_NS:
-        _warn_once("a reading has a time in 1970: times are nanoseconds, as from time.time_ns()")
+    if time_ns < WRONG_UNITS_END and (complaint := unit_complaint(time_ns)):
+        raise ValueError(complaint)
     return operator.index(time_ns)
 
 
@@ -108,8 +106,9 @@ def columns_of(series: bytes, times_ns: Any, values: Any) -> Iterator[Column]:
         values = [None if is_missing else value for value, is_missing in zip(values, values.isna())]
     for given, some in zip(_slices(_without_datetime64(times_ns)), _slices(values)):
         times = given if set(map(type, given)) == {int} else list(map(checked_time, given))
-        checked_time(min(times))
-        checked_time(max(times))
+        earliest = min(times)
+        for time_ns in times if earliest < WRONG_UNITS_END else (earliest, max(times)):
+            checked_time(time_ns)
         if set(map(type, some)) in ({float}, {int}):
             yield _column_of_numbers(series, times, some)
         else:

@@ -301,7 +301,7 @@ def test_a_request_with_the_same_series_is_not_read_anew(monkeypatch, count):
     monkeypatch.delattr(write_request, "read_few")
     for one in elements:
         for column in (one.time_unix_nano, one.value, one.int_value):
-            column[:] = [rng.randrange(10**9) for _ in column]
+            column[:] = [rng.randrange(10**8) for _ in column]
     assert written_rows(node, request_of(*elements, sequence=2)) == rows_of(elements)
 
 

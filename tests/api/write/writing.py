@@ -15,6 +15,7 @@ from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.series_keys import varint
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
+from raftberry_grpc.time_units import unit_complaint
 from tests.state.fakes import Cluster
 
 NOW = 1_800_000_000_000_000_000
@@ -74,7 +75,8 @@ def random_readings(rng: random.Random, count: int, *, has_text: bool = True) ->
         length = rng.choice([1] * 12 + [2, 3, 16, 64, 130])
         readings = reading_pb2.Readings(sensor=sensor, metric=metric)
         if length > 1 or rng.random() < 0.8:
-            readings.time_unix_nano.extend(rng.randrange(-(2**63), 2**63) for _ in range(length))
+            times = (rng.randrange(-(2**63), 2**63) for _ in range(length))
+            readings.time_unix_nano.extend(-time if unit_complaint(time) else time for time in times)
         if has_text and rng.random() < 0.15:
             readings.text_value.extend(rng.choice(["", "on", "12", "ü" * 100]) for _ in range(length))
         elif metric == "float":
