@@ -177,6 +177,8 @@ def test_none_and_nan_are_left_out_and_text_is_refused():
         writer.write("kitchen", temperature=None, humidity=float("nan"), pressure=1013.2)
         with pytest.raises(ValueError, match="no number"):
             writer.write("kitchen", temperature="warm")
+        with pytest.raises(ValueError, match="64 bits"):
+            writer.write("kitchen", temperature=1.0, pulses=2**63)
         assert writer.flush()
         assert stems(node) == ["pressure,sensor=kitchen value=1013.2"]
 
@@ -208,7 +210,7 @@ def test_a_node_with_the_former_rights_of_a_token_costs_no_reading(monkeypatch, 
         allow_only(cut_off, "a")
         allow_only(current, "a", "b")
         writer.take([((raftberry_client.series_of(one, "t"), "float"), 1.0) for one in sensors], 5)
-        assert writer.flush(120)
+        assert writer.flush(120) == ("c" not in sensors)
     assert list(current.lines) == [f"t,sensor={one} value=1.0 5" for one in sensors if one != "c"]
 
 
@@ -221,7 +223,7 @@ def test_a_node_that_is_out_is_not_asked_about_each_forbidden_reading(monkeypatc
         out.take = lambda lines: asked.append(lines) or (503, "")
         for sensor in "bab":
             writer.write(sensor, t=1)
-            assert writer.flush(120)
+            assert writer.flush(120) == (sensor == "a")
     assert (len(asked), len(node.lines)) == (1, 1)
 
 
@@ -239,7 +241,8 @@ def test_only_the_reading_that_is_refused_is_lost_and_the_log_names_it(caplog):
         node.refused_word = "value=13.0"
         for number in range(20):
             writer.write("kitchen", temperature=float(number))
-        assert writer.flush()
+        assert not writer.flush(120)
+        assert writer.flush(120)
         assert stems(node) == sorted(
             f"temperature,sensor=kitchen value={number}.0" for number in range(20) if number != 13
         )
@@ -320,7 +323,7 @@ def test_a_damaged_spool_is_put_aside(tmp_path):
     path.write_bytes(b"no database at all" * 100)
     with fake_node() as node, Writer(node.address, spool=path) as writer:
         writer.write("kitchen", temperature=1.0)
-        assert writer.flush()
+        assert not writer.flush(120)
     assert [one.read_bytes()[:11] for one in tmp_path.glob("spool.db.damaged-*")] == [b"no database"]
 
 
@@ -462,7 +465,7 @@ def test_a_spool_without_checksums_is_sent(tmp_path, header):
     with (tmp_path / "s").open("r+b") as file:
         file.write(header)
     with fake_node() as node, Writer(node.address, spool=tmp_path / "s") as writer:
-        assert writer.flush(60)
+        assert writer.flush(60) == (not header)
     assert set(node.lines) == {line.decode().strip() for line in lines.values()}
 
 

@@ -17,7 +17,7 @@ import pytest
 import raftberry_client as base
 from appliance import errors
 from appliance.times.iso import BareNumber, read_time
-from raftberry_grpc import Client, Reading, messages, read_ahead, watches
+from raftberry_grpc import Client, Reading, messages, read_ahead, records, watches
 from raftberry_grpc import client as client_module
 from tests.cli.served_node import served_cluster
 
@@ -52,6 +52,12 @@ def test_the_total_of_june_is_dated_in_june(client, node, zone):
     copy = pickle.loads(pickle.dumps(june))  # noqa: S301 - our own bytes
     shown = [june.time, copy.time, months.to_pandas()["time"][0], months.to_pandas(wide=True).index[0]]
     assert {one.isoformat() for one in shown} == {"2025-06-01T00:00:00+02:00"}
+
+
+@pytest.mark.slow
+def test_a_zone_that_this_machine_lacks_is_not_taken_for_utc():
+    with pytest.raises(ValueError, match="tzdata"):
+        _ = records.reading_class("Europe/Atlantis")("rain", "mm", T, 6.0).time
 
 
 @pytest.mark.parametrize("text", ["now", " -1.5 h", *(f"-3{unit}" for unit in client_module.UNITS_NS)])

@@ -157,7 +157,7 @@ def test_values_of_any_type_come_back(client):
         ("p", "a", {T}, [1]),
         ("p", "a", [1.7e9], [1]),
         ("p", "a", [T], np.ones((1, 2))),
-        ("p", "a", np.array(["NaT"], "M8[s]"), [1]),
+        ("p", "a", np.array(["2026-07-01T14:00"], "M8[s]"), [1]),
         ("p", "a", range(T, T + 5_001), [1.0] * 5_000 + [b""]),
     ],
 )
@@ -387,7 +387,7 @@ def test_a_writer_leaves_what_only_the_sdk_can_send_in_the_spool(node, tmp_path)
         client.write("#1", {"bar": math.inf, "pulses": 2**53 + 1}, T + 1)
         client.close(0)
     with fake_node() as web, base.Writer(web.address, spool=tmp_path / "spool.db") as writer:
-        assert writer.flush(LONG_S)
+        assert not writer.flush(LONG_S)
     assert list(web.lines) == [f"bar,sensor=#1 value=1.0 {T}"]
     with Client(node.address, spool=tmp_path / "spool.db") as client:
         assert client.flush(LONG_S)

@@ -111,7 +111,8 @@ def test_the_client_passes_forbidden_readings_and_spools_them_for_a_better_token
         for number in range(200):
             writer.write("barn", level=float(number))
             writer.write("shed", level=float(number))
-        assert writer.flush(60)
+        assert not writer.flush(60)
+        assert writer.waiting == 0
     assert "may not write barn/level" in caplog.text
     assert (len(values_of(node, "shed", "level")), len(values_of(node, "barn", "level"))) == (200, 0)
 

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import raftberry_client as base
 from raftberry_client import EXACT_INTEGER, FLOAT, TEXT, Column, Key
-from raftberry_grpc.records import EPOCH, log
+from raftberry_grpc.records import EPOCH
 from raftberry_grpc.time_units import WRONG_UNITS_END, unit_complaint
 
 NAME_BYTES_MAX: Final = 200
@@ -76,9 +76,6 @@ def duration_ns(duration: timedelta) -> int:
     return duration // timedelta(microseconds=1) * 1_000 + getattr(duration, "nanoseconds", 0)
 
 
-_warn_once: Final = functools.cache(log.warning)
-
-
 def typed(series: bytes, value: Any) -> tuple[Key, Any]:
     """Return the column of a value, and the value as a built-in type.
 
@@ -131,12 +128,15 @@ def _check_shapes(times_ns: Any, values: Any) -> None:
 
 
 def _without_datetime64(times_ns: Any) -> Any:
-    """Return the times of numpy or pandas as nanoseconds, and others as they are."""
+    """Return the times of pandas as nanoseconds, and others as they are."""
     if getattr(getattr(times_ns, "dtype", None), "kind", "") == "M":
         dates = getattr(times_ns, "dt", times_ns)
         if not hasattr(dates, "tz"):
-            _warn_once("numpy's datetime64 has no zone, and is taken as UTC")
-        elif dates.tz is None:
+            raise ValueError(
+                "numpy's datetime64 has no zone. If these times are in UTC, pass "
+                'times.astype("datetime64[ns]").astype("int64"). Of a pandas column, pass the column itself'
+            )
+        if dates.tz is None:
             raise ValueError('these times have no zone: name it, as in tz_localize("UTC") or "Europe/Rome"')
         times_ns = times_ns.__array__("datetime64[ns]").view("int64")
     return times_ns

@@ -30,7 +30,7 @@ class Reading(NamedTuple):
 
 @lru_cache(maxsize=64)
 def zone_of(name: str) -> tzinfo:
-    """Return the zone that a node takes this name for, or UTC if there is no name or this machine lacks the zone."""
+    """Return the zone that a node takes this name for, or UTC if there is no name. Raises ValueError."""
     if not name:
         return timezone.utc
     zoneinfo = importlib.import_module("zoneinfo")
@@ -41,8 +41,7 @@ def zone_of(name: str) -> tzinfo:
         for known in zoneinfo.available_timezones():
             if known.lower() == name.strip().lower():
                 return cast("tzinfo", zoneinfo.ZoneInfo(known))
-    log.warning("this machine does not know the time zone %r, so times are in UTC: install tzdata", name)
-    return timezone.utc
+    raise ValueError(f"this machine does not know the time zone {name!r}: install tzdata")
 
 
 @lru_cache(maxsize=64)
