@@ -1,17 +1,22 @@
 """Measures the gap in acknowledgements when the leader is killed, frozen or cut off from the others.
 
-Invariant: all systems have the same writer, which tries the next node after a quarter of a second. Acknowledged
-writes are read back after the fault has ended.
+Invariant: Raftberry is written through its SDK with the default settings, beginning at the node that fails. The other
+systems have a writer that tries the next node after a quarter of a second. Acknowledged writes are read back after the
+fault has ended.
 """
 
 from __future__ import annotations
 
 import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 from typing import Final
 
+from benchmarks.harness.addresses import TIMEOUT_S, Address
 from benchmarks.harness.client import Load
 from benchmarks.harness.figures import Figures
 from benchmarks.systems import System
+from raftberry_grpc import Client
 
 FAULTS: Final = {
     "kill": "leader killed (kill -9)",
@@ -36,6 +41,50 @@ def measure_faults(figures: Figures, system: System, fault: str, *, trials: int)
 
 def measure_fault(figures: Figures, system: System, fault: str, *, trial: int, after_s: float) -> None:
     """Measure one fault. It lasts for after_s, or until a write is acknowledged if that takes longer."""
+    write = _write_by_sdk if system.protocol == "raftberry" else _write_by_load
+    gap_s, loss = write(system, fault, trial, after_s)
+    title = f"{FAULTS[fault]}: nothing acknowledged"
+    figures.note(f"gap-{fault}", title, "gap", system.name, gap_s)
+    if loss is not None:
+        figures.fail(f"gap-{fault}", title, system.name, loss)
+    time.sleep(1.0)
+
+
+def _write_by_sdk(system: System, fault: str, trial: int, after_s: float) -> tuple[float, str | None]:
+    """Return the longest time between two acknowledgements, and what was lost."""
+    leader = system.leader()
+    addresses = [Address.parse(endpoint) for endpoint in leader_first_but_last(system, leader)]
+    nodes, token = [address.host_and_port for address in addresses], addresses[0].token
+    sensor = f"gap-{fault}-{trial}"
+    acknowledged_s: list[float] = []
+
+    def write_until(end_s: float) -> None:
+        while not acknowledged_s or acknowledged_s[-1] < end_s:
+            client.write(sensor, {"number": len(acknowledged_s)})
+            if not client.flush(TIMEOUT_S):
+                raise RuntimeError(f"the SDK has delivered nothing: {client.last_error}")
+            acknowledged_s.append(time.monotonic())
+
+    # A default spool would outlast this cluster.
+    with Client(nodes, token, spool=None) as client, ThreadPoolExecutor(1) as thread:
+        write_until(0)
+        writing = thread.submit(write_until, time.monotonic() + BEFORE_S + after_s)
+        time.sleep(BEFORE_S)
+        _inject(system, fault, leader)
+        writing.result()
+    _mend(system, fault, leader)
+    system.leader()
+    with Client(nodes[-1], token, spool=None, timeout_s=TIMEOUT_S) as reader:
+        stored = [reading.value for reading in reader.query(sensor)]
+    is_whole = stored == list(range(len(acknowledged_s)))
+    gap_s = max(later - earlier for earlier, later in pairwise(acknowledged_s))
+    return (
+        gap_s,
+        None if is_whole else f"{len(acknowledged_s)} readings were acknowledged, and {len(stored)} stored",
+    )
+
+
+def _write_by_load(system: System, fault: str, trial: int, after_s: float) -> tuple[float, str | None]:
     leader = system.leader()
     client = Load(
         *(system.protocol, "gap", leader_first_but_last(system, leader), "--clients", 1),
@@ -50,11 +99,7 @@ def measure_fault(figures: Figures, system: System, fault: str, *, trial: int, a
     system.leader()
     client.go_on()
     result = client.result()
-    title = f"{FAULTS[fault]}: nothing acknowledged"
-    figures.note(f"gap-{fault}", title, "gap", system.name, result["gap_s"])
-    if result["lost"]:
-        figures.fail(f"gap-{fault}", title, system.name, client.remarks)
-    time.sleep(1.0)
+    return result["gap_s"], client.remarks if result["lost"] else None
 
 
 def leader_first_but_last(system: System, leader: int) -> list[str]:

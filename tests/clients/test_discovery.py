@@ -73,7 +73,7 @@ def test_a_short_program_keeps_the_members_for_its_next_run(nodes, tmp_path):
 def test_the_first_list_delays_no_confirmation_and_a_close_waits_for_it(nodes, tmp_path, monkeypatch):
     fetch, is_confirmed = discovery._fetch, threading.Event()
     monkeypatch.setattr(discovery, "SLOW_CONNECT_TIMEOUT_S", LONG_S)
-    monkeypatch.setattr(discovery, "_fetch", lambda sending: is_confirmed.wait() and fetch(sending))
+    monkeypatch.setattr(discovery, "_fetch", lambda *given: is_confirmed.wait() and fetch(*given))
     with Client(nodes[0].address, spool=tmp_path / "s") as client:
         assert write(client)
         is_confirmed.set()
@@ -114,7 +114,7 @@ def test_a_node_may_lengthen_the_interval_of_polls(nodes, monkeypatch, interval_
     monkeypatch.setattr(
         discovery.DiscoveringTransport,
         "_ask",
-        lambda own, sending: ask(own, sending) or transports.append(own),
+        lambda own, *given: ask(own, *given) or transports.append(own),
     )
     with Client(nodes[0].address, timeout_s=LONG_S) as client:
         client.latest()

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import time
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -18,7 +18,7 @@ import raftberry_client as base
 from appliance import errors
 from appliance.times.iso import BareNumber, read_time
 from raftberry_grpc import Client, Reading, messages, read_ahead, records, watches
-from raftberry_grpc import client as client_module
+from raftberry_grpc.query_times import UNITS_NS, time_ns_of
 from tests.cli.served_node import served_cluster
 
 T = 1_749_988_800 * 10**9
@@ -60,17 +60,57 @@ def test_a_zone_that_this_machine_lacks_is_not_taken_for_utc():
         _ = records.reading_class("Europe/Atlantis")("rain", "mm", T, 6.0).time
 
 
-@pytest.mark.parametrize("text", ["now", " -1.5 h", *(f"-3{unit}" for unit in client_module.UNITS_NS)])
+@pytest.mark.parametrize("text", ["now", " -1.5 h", *(f"-3{unit}" for unit in UNITS_NS)])
 def test_an_age_means_what_it_means_in_the_commands(text, monkeypatch):
     monkeypatch.setattr(time, "time_ns", lambda: T)
     expected = read_time(text, now_unix_nano=T, zone=None, number=BareNumber.SECONDS_OR_NANOSECONDS)
-    assert client_module._time_ns(text) == expected
+    assert time_ns_of(text) == expected
 
 
-@pytest.mark.parametrize("text", ["", "1h", "-1", "-1mo", "-1H", "2025-06-01", "-1h-"])
+@pytest.mark.parametrize("text", ["", "1h", "-1", "-1mo", "-1H", "06/01/2025", "-1h-"])
 def test_another_text_is_no_time(client, text):
     with pytest.raises(ValueError, match="-1h"):
         client.query(start=text)
+
+
+@pytest.mark.parametrize(
+    ("given", "zone", "in_utc"),
+    [
+        (date(2025, 6, 15), "Europe/Rome", "2025-06-14T22:00"),
+        ("2025-06-15", "Europe/Rome", "2025-06-14T22:00"),
+        ("2025-06-15 14:00", "Europe/Rome", "2025-06-15T12:00"),
+        ("2025-06-15T14:00:05z", "Europe/Rome", "2025-06-15T14:00:05"),
+        ("2025-06-15T14:00:00.5-0330", "", "2025-06-15T17:30:00.5"),
+        ("2025-06-15T14:00+02", "", "2025-06-15T12:00"),
+        # This day has no midnight, and the next one has two.
+        ("2025-03-09", "America/Havana", "2025-03-09T05:00"),
+        ("2025-11-02", "America/Havana", "2025-11-02T04:00"),
+    ],
+)
+def test_a_date_or_an_iso_text_is_in_its_own_zone_or_that_of_the_query(given, zone, in_utc):
+    assert time_ns_of(given, zone) == int(datetime.fromisoformat(f"{in_utc}Z").timestamp() * 10) * 10**8
+
+
+def test_without_a_zone_a_text_is_local_time_as_a_datetime_is():
+    assert (
+        time_ns_of("2025-06-15T14:00:00.000000007")
+        == time_ns_of(datetime.fromisoformat("2025-06-15T14:00")) + 7
+    )
+
+
+@pytest.mark.parametrize("text", ["2025-03-30 02:30", "2025-10-26 02:30"])
+def test_a_time_that_occurs_twice_or_never_is_refused(text):
+    with pytest.raises(ValueError, match=r"\+0[12]:00 or .*\+0[12]:00"):
+        time_ns_of(text, "Europe/Rome")
+
+
+def test_a_query_takes_a_list_of_metrics_and_returns_each_series_once(client, node):
+    for metric in ("bar", "flow", "flux", "starts"):
+        node.store("pump", metric, {T: 1.0, T - 10**15: 0.0})
+    query = client.query("pump", ["flow", "bar", "fl*", "bar"], start=date(2025, 6, 14), end="2025-06-17")
+    assert [one.metric for one in query] == [one.metric for one in query] == ["flow", "bar", "flux"]
+    with pytest.raises(ValueError, match="list"):
+        client.query("pump", [])
 
 
 SERIES = {"f": [0.5, 1.5], "i": [1, 2], "l": [2**60 + 1, 3], "r": [2**60, 4], "t": ["a", "1"]}

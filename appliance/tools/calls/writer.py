@@ -57,7 +57,8 @@ def _write(
         refusals = Refusals()
         for address in connection.round(refusals):
             try:
-                response = connection.call_at(address, WRITE, request, timeout_s=RESPONSE_TIMEOUT_S)
+                with connection.watching(address):
+                    response = connection.call_at(address, WRITE, request, timeout_s=RESPONSE_TIMEOUT_S)
             except errors.RaftberryError as error:
                 if time.monotonic() > give_up_s or not refusals.add(error):
                     raise

@@ -1,7 +1,7 @@
 """Sends calls to the first of several endpoints that answers.
 
 Invariant: a request that is not repeatable is sent to a second endpoint only if the first one refused it without
-effect (NotApplied) or was never connected. Used from one thread; those that connect stay hidden.
+effect (NotApplied) or was never connected. Used from one thread; those that connect and watch stay hidden.
 
 After a failure that another node might not have, the endpoints are looked up anew, and the next address is tried.
 """
@@ -26,6 +26,7 @@ from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, is_lasting, reason_of
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.rounds import Rounds
+from raftberry_grpc.watchdog import HEALTH_CHECK, PROMPT, Haste, Watchdog
 
 if TYPE_CHECKING:
     from raftberry_grpc.members import Members
@@ -53,7 +54,6 @@ SLOW_LINK_BYTES_PER_S: Final = 10_000
 
 _ABORT_WAIT_S: Final = 1.0
 _ABORTED: Final = "the connection was closed"
-_HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 
 _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.max_receive_message_length", 2 * MESSAGE_BYTES_MAX),
@@ -93,7 +93,7 @@ class Connection:
         """Store the settings, without connecting.
 
         With `waits_for_node`, calls retry for all of `timeout_s` even if nothing listens. Otherwise they fail at once.
-        If it `is_unattended`, no node can keep a call from the others. A silent one gets half of `timeout_s`, and one
+        If it `is_unattended`, no node can keep a call from the others. Each gets half of `timeout_s`, and one
         of another cluster is passed over. The `members` are tried after the `endpoints` have failed.
         If it `skips_silent`, a member that has timed out is not awaited until it has answered some connection.
         """
@@ -128,6 +128,7 @@ class Connection:
             skips_silent=skips_silent,
         )
         self._backoff = Backoff()
+        self._watchdog = Watchdog(self._open_channel, lambda: (*self.endpoints, *self._rounds.learned))
 
     def __enter__(self) -> Connection:
         return self
@@ -191,10 +192,14 @@ class Connection:
                 f"{size_bytes} bytes; a message has at most {MESSAGE_BYTES_MAX}; send less at once",
             )
         with self._translating_errors(endpoint, method):
-            call: grpc.UnaryUnaryMultiCallable[Request, Response] = self.ready_channel(endpoint).unary_unary(
+            channel = self.ready_channel(endpoint)
+            call: grpc.UnaryUnaryMultiCallable[Request, Response] = channel.unary_unary(
                 method.path, method.request.SerializeToString, method.response.FromString
             )
-            return call(request, timeout=timeout_s, metadata=self.metadata)
+            began_s = time.monotonic()
+            response = call(request, timeout=timeout_s, metadata=self.metadata)
+            self._watchdog.note_answer(channel, time.monotonic() - began_s)
+            return response
 
     def collect(self, method: Method[Request, Response], request: Request) -> list[Response]:
         """Read a finite server stream into a list. If it breaks, start over at the next endpoint."""
@@ -235,6 +240,35 @@ class Connection:
             finally:
                 call.cancel()
 
+    @contextmanager
+    def watching(self, address: str, haste: Haste | None = PROMPT) -> Iterator[None]:
+        """End the block's repeatable call with OutcomeUnknown if this address of a round hangs and another does not.
+
+        The round then offers that other one next.
+        """
+        channel = self._channels.get(address)
+        if haste is None or channel is None or not (self._rounds.has_choice or self._rounds.learned):
+            yield
+            return
+        wait = self._watchdog.begin(address, channel, haste)
+        kind = failures.Unfinished
+        try:
+            try:
+                yield
+            finally:
+                self._watchdog.end()
+                if wait.better:
+                    self.forget(address)
+                    self._rounds.prefer(wait.better.endpoint, wait.better.address)
+        except (errors.OutcomeUnknown, ValueError) as error:
+            # ValueError is gRPC's answer to a call on a channel that was just closed.
+            if not wait.better:
+                raise
+            kind = failures.Unanswered if isinstance(error, failures.Unanswered) else kind
+        if wait.better:
+            name = _shown(self._names.get(address, address), address)
+            raise kind(f"{name}: the node has stopped answering, or has lost its majority")
+
     def round(self, refusals: Refusals, *, is_stream: bool = False) -> Iterator[str]:
         """Yield each node's address once, for `call_at` or `stream_at`. The caller adds its errors to `refusals`."""
         # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
@@ -273,13 +307,10 @@ class Connection:
     def _connect(self, endpoint: str, address: str) -> grpc.Channel:
         """Probe the channel to an address, and open it first if there is none. Each address has its own thread."""
         self._check_not_aborted()
-        connect_s = min(max(CONNECT_TIMEOUT_S, self.timeout_s), SLOW_CONNECT_TIMEOUT_S)
+        connect_s = self._connect_s
         name = _shown(endpoint, address)
         try:
-            channel = self._channels.get(address) or self.credentials.channel(
-                chosen_now(address),
-                (*_OPTIONS, connect_timeout(connect_s), ("grpc.primary_user_agent", self._user_agent)),
-            )
+            channel = self._channels.get(address) or self._open_channel(address)
         except errors.RaftberryError as error:
             error.args = (str(error).replace(address, name, 1),)
             # One machine that was set up anew must not keep a sensor from the others.
@@ -294,12 +325,22 @@ class Connection:
         self._check_not_aborted()
         # With only one endpoint, a busy node gets the whole timeout.
         is_only = len(self.endpoints) == 1 and endpoint not in self._rounds.learned
+        began_s = time.monotonic()
         details = _probe(channel, max(connect_s, self.timeout_s) if is_only else connect_s)
         if details is not None:
             self.forget(address)
             self._check_not_aborted()
             raise self._unreachable(name, details)
+        self._watchdog.note_answer(channel, time.monotonic() - began_s)
         return channel
+
+    @property
+    def _connect_s(self) -> float:
+        return min(max(CONNECT_TIMEOUT_S, self.timeout_s), SLOW_CONNECT_TIMEOUT_S)
+
+    def _open_channel(self, address: str) -> grpc.Channel:
+        options = (*_OPTIONS, connect_timeout(self._connect_s), ("grpc.primary_user_agent", self._user_agent))
+        return self.credentials.channel(chosen_now(address), options)
 
     def _check_not_aborted(self) -> None:
         if self.is_aborted:
@@ -398,7 +439,8 @@ class Connection:
             refusals, began_s = Refusals(), time.monotonic()
             for address in self.round(refusals, is_stream=is_stream):
                 try:
-                    result = attempt(address, self._attempt_s(address, deadline))
+                    with self.watching(address, PROMPT if is_repeatable else None):
+                        result = attempt(address, self._attempt_s(address, deadline))
                 except errors.RaftberryError as error:
                     if not refusals.add(error, is_repeatable=is_repeatable):
                         # The node raises this before deduplication, so it says nothing about the earlier attempt.
@@ -444,7 +486,7 @@ def _probe(channel: grpc.Channel, timeout_s: float) -> str | None:
     thread and 0.2 s.
     """
     try:
-        check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK, bytes, bytes)
+        check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(HEALTH_CHECK, bytes, bytes)
         with call_in_progress():
             check(b"", timeout=timeout_s)
     except grpc.RpcError as error:

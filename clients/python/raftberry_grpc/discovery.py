@@ -17,6 +17,7 @@ from raftberry_grpc.members import Members
 from raftberry_grpc.messages import LIST_ENDPOINTS
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.sending import GrpcTransport
+from raftberry_grpc.watchdog import PROMPT, Haste
 
 POLL_S: Final = 5.0
 """The shortest interval. A node with hundreds of sensors asks for a longer one."""
@@ -40,10 +41,13 @@ class DiscoveringTransport(GrpcTransport):
         self._has_asked = False
         self._poll_s = POLL_S
         self._is_refused = False
+        self._is_send_waiting = False
         threading.Thread(target=self._run_poller, name="raftberry-members", daemon=True).start()
 
     def send(self, request: list[Column]) -> None:
+        self._is_send_waiting = True
         with self._using_connection:
+            self._is_send_waiting = False
             super().send(request)
             if not self._has_asked:
                 # The confirmation must not wait for the list.
@@ -65,7 +69,7 @@ class DiscoveringTransport(GrpcTransport):
         """Get the first list, on a connection that has just worked. A cron job ends before the first poll."""
         if not self._has_asked:
             self._has_asked = True
-            self._ask(connection)
+            self._ask(connection, PROMPT)
 
     def _run_poller(self) -> None:
         while not self._is_closed:
@@ -81,7 +85,8 @@ class DiscoveringTransport(GrpcTransport):
     def _poll(self) -> None:
         connection = self._connection
         with forks.background_call(cancel=connection.abort):
-            self._ask(connection)
+            # A late poll of an idle sensor is worth no traffic.
+            self._ask(connection, Haste(is_awaiting=lambda: self._is_send_waiting))
             connection.cancel_attempts()
         if connection.is_aborted:
             self._connection = connection.clone()
@@ -89,11 +94,11 @@ class DiscoveringTransport(GrpcTransport):
             if self._is_closed:
                 self._connection.abort()
 
-    def _ask(self, connection: Connection) -> None:
+    def _ask(self, connection: Connection, haste: Haste) -> None:
         if not self._asking.acquire(blocking=False):
             return
         try:
-            endpoints, interval_s = _fetch(connection)
+            endpoints, interval_s = _fetch(connection, haste)
             self._members.replace(endpoints)
             self._poll_s, self._is_refused = max(POLL_S, interval_s), False
         except errors.RaftberryError as error:
@@ -103,7 +108,7 @@ class DiscoveringTransport(GrpcTransport):
             self._asking.release()
 
 
-def _fetch(connection: Connection) -> tuple[list[str], float]:
+def _fetch(connection: Connection, haste: Haste) -> tuple[list[str], float]:
     """Return the list of the first node that has one, and the seconds until that node wants the next poll.
 
     It takes a single round, because readings may be waiting.
@@ -111,9 +116,10 @@ def _fetch(connection: Connection) -> tuple[list[str], float]:
     refusals = Refusals()
     for address in connection.round(refusals):
         try:
-            response = connection.call_at(
-                address, LIST_ENDPOINTS, LIST_ENDPOINTS.request(), timeout_s=SLOW_CONNECT_TIMEOUT_S
-            )
+            with connection.watching(address, haste):
+                response = connection.call_at(
+                    address, LIST_ENDPOINTS, LIST_ENDPOINTS.request(), timeout_s=SLOW_CONNECT_TIMEOUT_S
+                )
         except errors.RaftberryError as error:
             if not refusals.add(error) or refusals.is_final:
                 raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import importlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
@@ -10,6 +11,7 @@ from itertools import repeat
 from typing import Any, Final
 
 from raftberry_grpc import messages
+from raftberry_grpc.connection import Connection
 from raftberry_grpc.read_ahead import ReadAhead
 from raftberry_grpc.records import Caveat, Reading, log, reading_class, zone_of
 
@@ -30,6 +32,20 @@ def readings_of(columns: Iterable[Any], kind: type[Reading] = Reading) -> Iterat
     for series in columns:
         values = series.value or series.int_value or series.text_value
         yield from map(kind, repeat(series.sensor), repeat(series.metric), series.time_unix_nano, values)
+
+
+def responses_for(connection: Connection, request: Any, metrics: Iterable[str]) -> Generator[Any, None, None]:
+    """Run a query for each glob of metrics. A series that several of them match comes once."""
+    first_glob: dict[tuple[str, str], int] = {}
+    request = copy.copy(request)
+    for number, metric in enumerate(metrics):
+        request.metric = metric
+        for response in connection.stream(messages.QUERY, request):
+            for parts in (response.readings, response.caveats):
+                for at in reversed(range(len(parts))):
+                    if first_glob.setdefault((parts[at].sensor, parts[at].metric), number) != number:
+                        del parts[at]
+            yield response
 
 
 class Query(Iterable[Reading]):

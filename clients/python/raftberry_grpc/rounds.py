@@ -23,8 +23,8 @@ from raftberry_grpc.failures import NodeAbsent
 HEAD_START_S: Final = 0.5
 """It is twice that of RFC 8305, because it includes TLS and a first call."""
 
-SILENT_S: Final = 2.0
-"""When a silent given node counts as failed. The 5 s at a program's end must suffice for a learned one."""
+SILENT_S: Final = 1.0
+"""When a silent given node counts as failed. A call is to go on at a learned one within 1.5 s."""
 
 
 class Offer(NamedTuple):
@@ -98,7 +98,7 @@ class Rounds:
         futures.wait([task.future for step, task in self._tasks.items() if step.address], timeout_s)
 
     def prefer(self, endpoint: str, address: str = "") -> None:
-        """Begin the next rounds here. An address is not looked up again until it fails."""
+        """Go on here, and begin the next rounds here. An address is not looked up again until it fails."""
         if endpoint not in self.learned:
             self.endpoints.rotate(-self.endpoints.index(endpoint))
         self._preferred = _Step(endpoint, address) if address else None
@@ -122,12 +122,17 @@ class Rounds:
         If its request `is_denied`, the node has not failed, and no learned one is added.
         """
         self._tasks = {step: task for step, task in self._tasks.items() if not task.future.done()}
-        steps = deque(filter(None, [self._preferred, *map(_Step, self.endpoints)]))
+        steps = deque(map(_Step, self.endpoints))
+        preferred = None
         learned = list(map(_Step, self.learned))
         running: list[_Task] = []
         seen: set[str] = set()
         failed: list[_Step] = []
         while (steps or running or learned) and not self._aborted.done():
+            if self._preferred and self._preferred != preferred:
+                # This may change within a round, when a watchdog has found a node that answers.
+                preferred = self._preferred
+                steps.appendleft(preferred)
             head_start_s = self._head_start_left_s(running, HEAD_START_S)
             if task := next((task for task in running if self._is_over(task)), None):
                 running.remove(task)

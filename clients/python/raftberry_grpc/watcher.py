@@ -14,6 +14,7 @@ from raftberry_grpc import errors, failures
 from raftberry_grpc.connection import Connection, Method, Response
 from raftberry_grpc.messages import GET_STATUS
 from raftberry_grpc.refusals import Refusals, may_try_elsewhere
+from raftberry_grpc.watchdog import Haste
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05
@@ -27,11 +28,13 @@ def watch_log(
     *,
     on_trouble: Callable[[str], None],
     tells_progress: bool = False,
+    haste: Haste | None = None,
 ) -> Iterator[list[Response]]:
     """Watch committed readings or keys for ever, failing over between nodes, and yield the messages of each log entry.
 
     `after_index` 0 starts at the earliest retained entry. After each yield, the request's `after_index` is the resume
-    point. With `tells_progress`, an empty list is yielded when only entries without a match have passed.
+    point. With `tells_progress`, an empty list is yielded when only entries without a match have passed. With `haste`,
+    the watch checks its node while it is idle. Otherwise only the keepalive notices one that hangs.
     """
     is_from_now = not request.HasField("after_index")
     if is_from_now or request.after_index == 0:
@@ -44,7 +47,10 @@ def watch_log(
         for address in connection.round(refusals, is_stream=True):
             was_served = False
             try:
-                for entry in _entries(connection.stream_at(address, method, request), request):
+                responses = _watched(
+                    connection, address, connection.stream_at(address, method, request), haste
+                )
+                for entry in _entries(responses, request):
                     was_served = True
                     if entry or tells_progress:
                         yield entry
@@ -64,6 +70,17 @@ def watch_log(
             raise_if_final(connection, refusals.most_informative())
         time.sleep(delay_s)
         delay_s = min(2 * delay_s, PAUSE_S_MAX)
+
+
+def _watched(
+    connection: Connection, address: str, responses: Iterator[Response], haste: Haste | None
+) -> Iterator[Response]:
+    while True:
+        with connection.watching(address, haste):
+            response = next(responses, None)
+        if response is None:
+            return
+        yield response
 
 
 def _entries(responses: Iterator[Any], request: Any) -> Iterator[list[Any]]:

@@ -19,6 +19,7 @@ from raftberry_grpc.connection import Connection
 from raftberry_grpc.failures import without_command_advice
 from raftberry_grpc.queries import readings_of
 from raftberry_grpc.records import Change, Reading, log
+from raftberry_grpc.watchdog import Haste
 from raftberry_grpc.watcher import PAUSE_S_MAX, raise_if_final, watch_log
 
 Item = TypeVar("Item")
@@ -103,8 +104,9 @@ class Watch(Iterator[Item], AsyncIterator[Item]):
 class Feed(Generic[Item]):
     """The blocking part of a watch. A step's thread refers only to this, so that a forgotten `Watch` is collected."""
 
-    def __init__(self, connection: Connection, request: Any) -> None:
+    def __init__(self, connection: Connection, request: Any, haste: Haste | None = None) -> None:
         self._connection = connection
+        self._haste = haste
         self._request = request
         self._next_warning_s = 0.0
         self._entries: Iterator[list[tuple[Item, int]]] = iter(())
@@ -145,7 +147,12 @@ class Feed(Generic[Item]):
         returned, first = divmod(self.index, _PART)
         self._request.after_index = first - bool(returned)
         for entry in watch_log(
-            self._connection, method, self._request, on_trouble=self._warn, tells_progress=True
+            self._connection,
+            method,
+            self._request,
+            on_trouble=self._warn,
+            tells_progress=True,
+            haste=self._haste,
         ):
             items = [item for response in entry for item in items_of(response)]
             index = self._request.after_index
