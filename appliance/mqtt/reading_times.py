@@ -10,7 +10,7 @@ import math
 import time
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -91,7 +91,7 @@ def _after(last_ns: int, time_ns: int) -> int:
     return max(time_ns, last_ns + SPACING_NS) if last_ns - time_ns <= SET_BACK_NS else time_ns
 
 
-class TimedNumber(NamedTuple):
+class TimedNumber(Struct, frozen=True, order=True, gc=False):
     """A time and a value. The number of a text is its id."""
 
     time_ns: int
@@ -149,6 +149,32 @@ class OwnTimes:
 
         self._moved: OrderedDict[tuple[SeriesKey, TimedNumber], int] = OrderedDict()
         """The times that values got in place of their own."""
+
+    def time_after(
+        self, series: SeriesKey, last_ns: int, own_ns: int | None, number: float, arrival_ns: int
+    ) -> int | None:
+        """Fast path of `time_of` for a new message: return its time if that is later than all that the series has.
+
+        last_ns: the series has no later reading. Return None, with nothing changed, if `time_of` must decide.
+        """
+        history = self._histories.get(series)
+        time_ns = arrival_ns if own_ns is None else own_ns
+        if (
+            history is None
+            or history.has_lost_floor
+            or time_ns <= max(last_ns, history.stored_ns, history.floor_ns)
+        ):
+            return None
+        if own_ns is None:
+            time_ns = ArrivalTime(arrival_ns)
+            history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, arrival_ns + 1)
+        elif own_ns in history.overtaken or (history.own and history.own.time_ns == own_ns):
+            return None
+        else:
+            history.own, history.named_at_ns = TimedNumber(own_ns, number), arrival_ns
+        history.arrival_ns, history.stored_ns, history.is_in_run = arrival_ns, time_ns, own_ns is not None
+        self._histories.move_to_end(series)
+        return time_ns
 
     def time_of(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 from unittest.mock import Mock, patch
 
 import pytest
@@ -381,3 +382,30 @@ async def test_the_log_quotes_no_text_that_was_left_out(node, caplog: pytest.Log
     await recorded(node, message(f"{TOKEN_PREFIX}hush/bridge/info", {"config": {"password": "hush"}}))
     assert "config.password" in caplog.text
     assert "hush" not in caplog.text
+
+
+def test_the_fast_path_gives_the_times_that_the_rules_give() -> None:
+    def run(seed: int, *, is_fast: bool) -> tuple[dict[int, float], int]:
+        rng, stored, fast_count = random.Random(seed), {YESTERDAY_NS: 9.0}, 0
+
+        def newest(_, from_ns: int) -> TimedNumber | None:
+            return TimedNumber(max(stored), stored[max(stored)]) if max(stored) >= from_ns else None
+
+        def number_at(_, time_ns: int):
+            yield None
+            return stored.get(time_ns)
+
+        times = OwnTimes(newest, number_at)
+        for second in range(40):
+            arrival_ns, number = NOW_NS + second * SECOND_NS, rng.randrange(3)
+            own_ns = rng.choice([None, arrival_ns + rng.randint(-2, 2) * SECOND_NS])
+            time_ns = times.time_after(DOOR, max(stored), own_ns, number, arrival_ns) if is_fast else None
+            fast_count += time_ns is not None
+            slow = times.time_of(DOOR, own_ns, number, arrival_ns, is_repeated=False, now_ns=arrival_ns)
+            if time_ns := time_ns or finish(slow):
+                stored[time_ns] = number
+        return stored, fast_count
+
+    for seed in range(50):
+        stored, fast_count = run(seed, is_fast=True)
+        assert (stored, fast_count > 0) == (run(seed, is_fast=False)[0], True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
@@ -12,7 +13,7 @@ from msgspec import Struct
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.lenient_json import Members
 from appliance.mqtt.messages.parsed import MessageRefused
-from appliance.names.from_tags import metric_name, switch_value
+from appliance.names.from_tags import METRIC_BYTES_MAX, metric_name, switch_value
 from appliance.times.time_slice import ITEMS_PER_STEP
 
 PATH_CHARACTERS_MAX: Final = 4_096
@@ -38,7 +39,7 @@ _CLOSE: Final = "close"
 NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?", re.ASCII)
 
 
-class Leaf(Struct):
+class Leaf(Struct, gc=False):
     """A part of a payload, in the end a value that is no list or object. `key` is the last key of its path.
 
     `is_optional` says that it lies in a list of more than numbers. `list_length` is that of the longest list whose
@@ -53,10 +54,16 @@ class Leaf(Struct):
     list_length: int = 0
     time_ns: int | None = None
     number: float = math.nan
+    is_ordinary: bool = False
+    """Whether its key is known to name no identifier."""
 
     @property
     def series(self) -> Series:
-        return self.sensor, metric_name(self.path or VALUE)
+        path = self.path or VALUE
+        return self.sensor, _cached_metric(path) if len(path) <= METRIC_BYTES_MAX else metric_name(path)
+
+
+_cached_metric: Final = lru_cache(maxsize=4_096)(metric_name)
 
 
 def positions_of(parent: Leaf) -> Iterator[Leaf]:
@@ -144,6 +151,8 @@ def leaf_number(leaf: Leaf) -> float | None:
     except for BAD_VALUE.
     """
     value = leaf.value
+    if type(value) is float:
+        return value if math.isfinite(value) or value is BAD_VALUE else None
     if isinstance(value, bool):
         return float(value)
     if isinstance(value, str):
@@ -151,7 +160,7 @@ def leaf_number(leaf: Leaf) -> float | None:
         if not NUMBER.fullmatch(text):
             return None if leaf.is_optional and not leaf.key else switch_of(text)
         value = float(text)
-    return value if isinstance(value, float) and (math.isfinite(value) or value is BAD_VALUE) else None
+    return value if isinstance(value, float) and math.isfinite(value) else None
 
 
 def switch_of(text: str) -> float | None:

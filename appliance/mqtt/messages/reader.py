@@ -310,7 +310,8 @@ class MessageReader:
                 continue
             if leaf.value is None or (unwanted and leaf.path in unwanted):
                 continue
-            if not is_ordinary_key(leaf.key):
+            leaf.is_ordinary = is_ordinary_key(leaf.key)
+            if not leaf.is_ordinary:
                 self._note_sender(leaf)
             number = leaf_number(leaf)
             if number is None:
@@ -383,9 +384,11 @@ class MessageReader:
         are_readings, unusable_times = not self._other_content, self._unusable_times
         for count, leaf in enumerate(leaves, start=1):
             series = leaf.series
-            is_ordinary = type(leaf.value) is float and leaf.path != VALUE and is_ordinary_key(leaf.key)
+            is_ordinary = type(leaf.value) is float and leaf.path != VALUE and leaf.is_ordinary
             is_plain_reading = are_readings and is_ordinary and leaf.path not in unusable_times
-            if is_plain_reading or self._is_reading(series, leaf):
+            if is_plain_reading:
+                self._keep(numbers, leaf, Value(series, leaf.number, leaf.time_ns or time_ns))
+            elif self._is_reading(series, leaf):
                 is_code = (
                     self._is_json and isinstance(leaf.value, str) and _CODE.fullmatch(leaf.value.strip())
                 )
