@@ -171,13 +171,13 @@ def test_preview_connects_to_the_source_of_the_cluster(serving: Node) -> None:
     closed = f"127.0.0.1:{free_port()}"
     serving.command("mqtt", "source", "set", f"mqtt://anna:hush@{closed}", "--topic", "#")
     assert f"{closed}: Connection refused" in serving.command("mqtt", "preview", status=1).stderr
-    serving.command("mqtt", "source", "delete")
+    serving.command("mqtt", "source", "delete", "--yes")
 
 
 def test_the_cluster_does_not_read_its_own_broker(serving: Node) -> None:
     serving.command("mqtt", "source", "set", f"mqtt://{serving.broker_address}", "--topic", "#")
     serving.wait_problem("tries to read its own broker")
-    serving.command("mqtt", "source", "delete")
+    serving.command("mqtt", "source", "delete", "--yes")
     assert "tries to read its own broker" not in serving.problems()
 
 

@@ -13,7 +13,7 @@ from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.tables import readable
-from appliance.cli.warnings import warn_of
+from appliance.cli.warnings import fetch_warnings, show_warnings
 from appliance.errors import NotFound
 from appliance.rpc.methods import DELETE_RETAINED, LIST_RETAINED
 from raftberry.v1 import mqtt_pb2
@@ -67,7 +67,9 @@ def list_retained(connection: Connection, topic_filter: str, search: str, output
 @pass_connection
 @output_option
 def delete(connection: Connection, topic_filter: str, search: str, yes: bool, output: str) -> None:
-    """Delete the retained messages whose topics match FILTER. If that has + or #, the command asks first.
+    """Delete the retained messages whose topics match FILTER.
+
+    The command asks first if FILTER has + or #, or matches a discovery message that describes series.
 
     Subscribers get an empty message at each topic, as when a client deletes it. Deleting a discovery message also
     deletes the names, units and rooms that it gave to series. Stored readings stay.
@@ -80,9 +82,10 @@ def delete(connection: Connection, topic_filter: str, search: str, yes: bool, ou
     if not topic_filter:
         raise click.UsageError("FILTER is empty. '#' means all topics.")
     selection = mqtt_pb2.RetainedSelection(filter=topic_filter, search=search)
-    warn_of(connection, delete_retained=selection)
+    warnings = fetch_warnings(connection, delete_retained=selection)
+    show_warnings(warnings or ())
     deleted_count = 0
-    if not yes and ("+" in topic_filter or "#" in topic_filter):
+    if not yes and (warnings or "+" in topic_filter or "#" in topic_filter):
         listing = mqtt_pb2.ListRetainedRequest(selection=selection, page_size=1)
         if count := connection.call(LIST_RETAINED, listing).matched_count:
             confirm(f"Delete the retained messages that match ({count:,})?")
