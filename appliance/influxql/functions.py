@@ -36,8 +36,11 @@ class AtStep(Enum):
     LEVELLED = auto()
     """The result tells how values changed, so the step counts 0."""
 
+    ACCUMULATED = auto()
+    """The result adds up the values as they were shown, and its changes cannot be levelled."""
+
     MIXED = auto()
-    """The step becomes part of the result, which gets a warning."""
+    """The step would become part of the result, so the statement is refused."""
 
 
 class _OfPoints(Struct, frozen=True, kw_only=True):
@@ -196,7 +199,7 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         result=Type.FLOAT,
         argument=Argument.UNIT,
         default=1_000_000_000,
-        at_step=AtStep.MIXED,
+        at_step=AtStep.ACCUMULATED,
     ),
     "first": _selector(aggregates.first, "first", Type.TEXT),
     "last": _selector(aggregates.last, "last", Type.TEXT),
@@ -216,13 +219,13 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         transforms.history_of_moving_average,
         result=Type.FLOAT,
         argument=Argument.COUNT,
-        at_step=AtStep.MIXED,
+        at_step=AtStep.ACCUMULATED,
     ),
     "cumulative_sum": Transform(
         transforms.cumulative_sum,
         transforms.history_of_cumulative_sum,
         looks_back=False,
-        at_step=AtStep.MIXED,
+        at_step=AtStep.ACCUMULATED,
     ),
     "elapsed": Transform(
         transforms.elapsed,

@@ -126,18 +126,18 @@ async def _select(
             is_descending=bool(statement.newest_first),
             readable=readable,
         )
-        about_steps = level(plan, workspace, starts=count_once(plan, workspace))
+        level(plan, workspace, starts=count_once(plan, workspace))
         try:
             tables, warnings = select_tables(plan, workspace, epoch)
         except AnswerTooLarge:
             if not plan.is_streamable:
                 raise
         else:
-            encode(tables, [*planner.warnings, *about_steps, *warnings])
+            encode(tables, [*planner.warnings, *warnings])
             return
         # Outside the handler, whose traceback holds the rows of the first try.
         with closing(streamed_tables(plan, workspace, epoch)) as tables:
-            encode(tables, [*planner.warnings, *about_steps], streams=True)
+            encode(tables, planner.warnings, streams=True)
 
     async def run(keys: list[SeriesKey]) -> None:
         with suppress(_NeedsRollUps):

@@ -20,10 +20,10 @@ from appliance.influxql.costs import TIME_WITH_ROLL_UPS_S, AnswerTooLarge
 from appliance.influxql.engine.points import Points
 from appliance.influxql.engine.texts import Texts
 from appliance.influxql.engine.values import Integers, Type, Values
-from appliance.influxql.evaluation import Span, Workspace
+from appliance.influxql.evaluation import Workspace
 from appliance.influxql.execution import Execution
 from appliance.influxql.incomplete.dropped import about_dropped
-from appliance.influxql.incomplete.open_ranges import rows_that_fit, warning_about
+from appliance.influxql.incomplete.open_ranges import rows_that_fit
 from appliance.influxql.lexer import UNITS_NS
 from appliance.influxql.planning import Plan
 from appliance.influxql.results import VALUES_AT_ONCE, Row, Table
@@ -41,12 +41,11 @@ def select_tables(plan: Plan, workspace: Workspace, epoch: str) -> tuple[Iterato
 
     Read each table before the next. Raises StatementError, NotApplied.
     """
-    points, groups, span = _rows_within_limits(plan, workspace)
-    warnings = [] if span is None else [warning_about(span)]
-    return _tables(plan, workspace, epoch, points, groups), [*warnings, *about_dropped(plan, workspace.scan)]
+    points, groups = _rows_within_limits(plan, workspace)
+    return _tables(plan, workspace, epoch, points, groups), list(about_dropped(plan, workspace.scan))
 
 
-def _rows_within_limits(plan: Plan, workspace: Workspace) -> tuple[Points, Groups, Span | None]:
+def _rows_within_limits(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
     """Do as `rows_that_fit`. If its roll-ups exceed a limit on sizes, use the readings alone.
 
     The time decides nothing, or the load would change an answer unseen. A request that runs out of it is refused.

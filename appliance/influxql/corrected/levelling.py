@@ -1,4 +1,4 @@
-"""Decides where a statement reads a replaced meter without its step, and warns where the step stays. Any thread.
+"""Decides where a statement reads a replaced meter without its step, and refuses where the step stays. Any thread.
 
 An expression has a *weight* for each meter: how far its result moves if all readings of that meter move by 1. It is 1
 for `last(x)`, 0.5 for `x / 2`, and NaN if there is no such number, as for `x * x`. A part whose weights cancel, such as
@@ -18,6 +18,7 @@ from appliance.influxql.checks import leaves
 from appliance.influxql.evaluation import Span, Workspace
 from appliance.influxql.expressions import Call, Constant, Expression, Item, Name, Operation
 from appliance.influxql.functions import FUNCTIONS, Aggregate, AtStep, Math, Transform
+from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan
 from appliance.names.roll_ups import rolled_from
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -39,22 +40,24 @@ class _Meter(NamedTuple):
 _Weights = dict[_Meter, float]
 
 
-def level(plan: Plan, workspace: Workspace, starts: Mapping[int, int]) -> list[str]:
-    """Mark the fields of a plan that must be read without the step to a new meter. Return at most one warning.
+def level(plan: Plan, workspace: Workspace, starts: Mapping[int, int]) -> None:
+    """Mark the fields of a plan that must be read without the step to a new meter.
 
     `starts` is the result of `count_once`. A step before such a start lies between two series, where nothing can level
-    it.
+    it. Raises UnfitStatement if a result would include a step.
     """
     new_meters = workspace.scan.new_meters(*workspace.readable.within(_reach(plan)))
     if not new_meters:
-        return []
+        return
     steps = {
         at: (times[0], 1.0 if times[0] > starts.get(at, TIME_MIN) else math.nan)
         for at, times in new_meters.items()
     }
-    warnings: list[str] = []
-    _Levelled(plan, workspace, steps, warnings, has_windows=False).finish()
-    return warnings[:1]
+    faults: list[str] = []
+    _Levelled(plan, workspace, steps, faults, has_windows=False).finish()
+    # A step long before the range is levelled in case a transform looks back so far, but it refuses nothing.
+    if faults and workspace.scan.new_meters(*workspace.readable.within(_range(plan))):
+        raise UnfitStatement(faults[0])
 
 
 class _Levelled:
@@ -65,16 +68,16 @@ class _Levelled:
         plan: Plan,
         workspace: Workspace,
         steps: Mapping[int, tuple[int, float]],
-        warnings: list[str],
+        faults: list[str],
         *,
         has_windows: bool,
     ) -> None:
         has_windows |= bool(plan.statement.window_ns)
         self._plan = plan
         self._budget = workspace.budget
-        self._warnings = warnings
+        self._faults = faults
         self._subqueries = [
-            _Levelled(each, workspace, steps, warnings, has_windows=has_windows) for each in plan.subqueries
+            _Levelled(each, workspace, steps, faults, has_windows=has_windows) for each in plan.subqueries
         ]
         self._of_field = _stored_weights(plan, steps)
         for subquery in self._subqueries:
@@ -144,7 +147,8 @@ class _Levelled:
             }
         if function.at_step is AtStep.LEVELLED and not any(map(math.isnan, weights.values())):
             return self._levelled(call), {}
-        self._warn(f"{call.name}()", next(iter(weights)))
+        if function.at_step is not AtStep.ACCUMULATED:
+            self._note_fault(f"{call.name}()", next(iter(weights)))
         return call, _unknown(weights)
 
     def _of_sum(
@@ -186,16 +190,16 @@ class _Levelled:
                 return expression
 
     def _check_leaves(self, column: Expression) -> None:
-        """Warn if a column's arithmetic combines two different unlevelled values of one meter."""
+        """Note a fault if a column's arithmetic combines two different unlevelled values of one meter."""
         first_leaves: dict[str, Expression] = {}
         for leaf in leaves(column):
             for meter in self._of_leaf.get(leaf, ()):
                 if first_leaves.setdefault(meter.series, leaf) != leaf:
-                    self._warn("a column's arithmetic", meter)
+                    self._note_fault("a column's arithmetic", meter)
 
-    def _warn(self, subject: str, meter: _Meter) -> None:
-        self._warnings.append(
-            f"{subject} includes the step to the new meter of {meter.series} at {format_time(meter.replaced_ns)}; "
+    def _note_fault(self, subject: str, meter: _Meter) -> None:
+        self._faults.append(
+            f"{subject} would include the step to the new meter of {meter.series} at {format_time(meter.replaced_ns)}; "
             "spread(), difference() and last() - first() of the field itself count that step as 0"
         )
 
@@ -243,11 +247,17 @@ def _takes_columns(plan: Plan, has_windows: bool) -> bool:
 
 def _reach(plan: Plan) -> Span:
     """Return a range of time that holds all readings that a plan may read. With a transform, that is all time."""
+    has_transform = any(isinstance(FUNCTIONS[call.name], Transform) for call in plan.all_calls())
+    return Span(TIME_MIN, TIME_MAX) if has_transform else _range(plan)
+
+
+def _range(plan: Plan) -> Span:
+    """Return the range of time of a plan, with the window before it if a transform looks back."""
     statement = plan.statement
-    if any(isinstance(FUNCTIONS[call.name], Transform) for call in plan.all_calls()):
-        return Span(TIME_MIN, TIME_MAX)
-    span = Span(statement.start_ns, statement.end_ns)
+    has_transform = any(isinstance(FUNCTIONS[call.name], Transform) for call in plan.all_calls())
+    look_back_ns = 2 * statement.window_ns if has_transform else 0
+    span = Span(max(TIME_MIN, statement.start_ns - look_back_ns), statement.end_ns)
     if plan.series or not plan.subqueries:
         return span
-    starts, ends = zip(*map(_reach, plan.subqueries), strict=True)
+    starts, ends = zip(*map(_range, plan.subqueries), strict=True)
     return span.within(Span(min(starts), max(ends)))

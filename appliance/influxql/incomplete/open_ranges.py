@@ -1,6 +1,6 @@
-"""Answers a statement that has windows but no lower bound on time, and so outgrows the limits as its series age.
+"""Answers a statement that has windows and a LIMIT but no lower bound on time, whose windows outgrow the limits.
 
-Invariant: a statement that fits the limits is answered whole. Any other answer names its range in a warning.
+Invariant: an answer is whole. A shorter range is used only if it gives every group all the rows that LIMIT asks for.
 """
 
 from __future__ import annotations
@@ -17,44 +17,45 @@ from appliance.influxql.planning import Plan
 from appliance.influxql.stored import Groups
 from appliance.node.budget import OverBudget
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.times.text import format_time
 
 SHARES: Final = (0.9, 0.3, 0.05)
 """The shares of the largest answer that are tried in turn. A refused try may not have met all groups, and functions
 look back beyond the range."""
 
+_ADVICE: Final = "add a lower bound on time (in Grafana: $timeFilter)"
 
-def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Groups, Span | None]:
-    """Execute a plan, and return its rows, their groups, and the range that was used if it had to be shortened.
 
-    A plan with windows and no lower bound on time is retried on shorter ranges if it exceeds the limits. Raises
-    StatementError, NotApplied.
-    """
-    shares = list(SHARES if _may_be_cut(plan) else ())
+def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
+    """Execute a plan, and return its rows and their groups. Raises StatementError, NotApplied."""
+    statement = plan.statement
+    is_open = statement.start_ns == TIME_MIN and bool(statement.window_ns)
+    shares = list(SHARES if is_open and _may_be_cut(plan) else ())
     span = None
     while True:
         execution = Execution(plan, workspace, span or Span(TIME_MIN, TIME_MAX))
         try:
             with np.errstate(all="ignore"):
-                return next(execution.rows(), Points.none()), execution.groups, span
-        except (costs.AnswerTooLarge, OverBudget):
+                points = next(execution.rows(), Points.none())
+        except (costs.AnswerTooLarge, OverBudget) as error:
             span = _cut(plan, workspace, execution, shares.pop(0)) if shares else None
+            if span is None and is_open and isinstance(error, costs.AnswerTooLarge):
+                raise costs.AnswerTooLarge(f"{error}: {_ADVICE}") from None
             if span is None:
                 raise
-
-
-def warning_about(span: Span) -> str:
-    bounds = [f"from {format_time(span.start_ns)} on"] if span.start_ns > TIME_MIN else []
-    bounds += [f"before {format_time(span.end_ns)}"] if span.end_ns < TIME_MAX else []
-    return (
-        f"only the windows {' and '.join(bounds)} were computed, because all are too many; add a lower bound on time "
-        "(in Grafana: $timeFilter), or take wider windows"
-    )
+        else:
+            if span is not None and not _has_all_rows(plan, points):
+                raise costs.AnswerTooLarge(f"the statement has too many windows: {_ADVICE}")
+            return points, execution.groups
 
 
 def _may_be_cut(plan: Plan) -> bool:
-    is_open = plan.statement.start_ns == TIME_MIN and bool(plan.statement.window_ns)
-    return is_open and not any(call.name == "cumulative_sum" for call in plan.all_calls())
+    is_running_sum = any(call.name == "cumulative_sum" for call in plan.all_calls())
+    return bool(plan.statement.row_limit) and not plan.subqueries and not is_running_sum
+
+
+def _has_all_rows(plan: Plan, points: Points) -> bool:
+    full_count = np.count_nonzero(np.bincount(points.groups) >= (plan.statement.row_limit or 0))
+    return bool(full_count == len(set(map(plan.group_of, plan.series))))
 
 
 def _cut(plan: Plan, workspace: Workspace, refused: Execution, share: float) -> Span | None:
@@ -74,10 +75,6 @@ def _cut(plan: Plan, workspace: Workspace, refused: Execution, share: float) -> 
         starts, ends = refused.windows.bounds_of(np.array([time_ns]))
         return int(starts[0]), int(ends[0])
 
-    if (statement.row_limit or statement.row_offset) and not statement.newest_first:
-        return Span(TIME_MIN, window_of(first_ns + length_ns)[0])
-    last_ns = int(workspace.scan.last_times.max())
-    if last_ns >= end_ns - length_ns:
+    if statement.newest_first:
         return Span(window_of(end_ns - length_ns)[1], TIME_MAX)
-    # The sensors have been silent for so long that the newest windows are all empty.
-    return Span(window_of(max(first_ns, last_ns - length_ns))[0], window_of(last_ns)[1])
+    return Span(TIME_MIN, window_of(first_ns + length_ns)[0])
