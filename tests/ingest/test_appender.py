@@ -148,7 +148,7 @@ async def test_the_limit_on_series_of_text_refuses_no_number():
     async with line_port(series_max=2) as port:
         await port.write('a s="x",t="x"')
         answer = await port.write(f'a u="y",n=1,t="y" {THEN}')
-        assert (answer.status_code, answer.headers["x-raftberry-left-out"]) == (204, "1")
+        assert (answer.status_code, answer.headers["x-raftberry-left-out"]) == (400, "1")
         assert (await port.node.readings("a", "n"), await port.texts("a", "t")) == ({THEN: 1}, ["y", "x"])
 
 
