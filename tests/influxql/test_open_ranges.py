@@ -57,11 +57,12 @@ async def test_a_statement_that_asks_for_few_rows_gets_them(
     [
         STATEMENT,
         STATEMENT + " LIMIT 101",
-        STATEMENT.replace("mean(value)", "cumulative_sum(mean(value))") + " ORDER BY time DESC LIMIT 1",
+        STATEMENT.replace("mean(value)", "cumulative_sum(mean(value))")
+        + " fill(0) ORDER BY time DESC LIMIT 1",
     ],
 )
 async def test_no_answer_lacks_windows(server, small_answers, query: str) -> None:
-    assert "$timeFilter" in (await result_of(server, query, [age * WINDOW_NS for age in range(101)]))["error"]
+    assert "$timeFilter" in (await result_of(server, query, [100 * WINDOW_NS, 0]))["error"]
 
 
 async def test_no_answer_lacks_a_group_that_has_fallen_silent(server, small_answers) -> None:
