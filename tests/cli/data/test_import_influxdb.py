@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 from base64 import b64encode
@@ -170,14 +171,17 @@ def test_an_import_can_start_at_a_given_time(
     assert node.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
 
 
-def test_the_password_is_in_the_environment(
+def test_the_password_is_piped_in_or_in_the_environment(
     raftberry: Raftberry, influxdb: FakeInfluxdb, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     influxdb.login = "me:s:cret"
     url = influxdb.url.replace("http://", "http://me@")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"wrong\n")))
     refused = raftberry("import", url, "--yes")
     assert refused.status == 1
     assert "INFLUX_PASSWORD" in refused.err
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"s:cret\n")))
+    assert raftberry("import", url, "--yes").status == 0
     monkeypatch.setenv("INFLUX_PASSWORD", "s:cret")
     assert raftberry("import", url, "--yes").status == 0
 

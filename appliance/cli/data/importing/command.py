@@ -127,8 +127,8 @@ def import_files(
     """Import the readings of each FILE, or of standard input for -.
 
     A file may be CSV or a similar table, InfluxDB's line protocol, either of them packed with gzip, an .xlsx workbook,
-    Home Assistant's database, or a backup. To read a running InfluxDB 1, give http://USER@HOST:8086/DATABASE, with its
-    password in INFLUX_PASSWORD.
+    Home Assistant's database, or a backup. To read a running InfluxDB 1, give http://USER@HOST:8086/DATABASE. The
+    command asks for the password, reads it from a pipe, or takes it from INFLUX_PASSWORD.
 
     If a file is ambiguous, the command refuses it and names the options with which a dry run succeeds. After an
     interruption, run it again, and it writes the missing readings. It asks before it replaces a

@@ -17,6 +17,7 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
+from appliance.cli.questions import ask_password
 from appliance.node.recovery.backup_magic import is_backup
 from appliance.tools.importer.bad_cells import BadCells
 from appliance.tools.importer.collected import Collected
@@ -124,17 +125,26 @@ def _progress_bar(name: object, file: Path | None = None) -> Iterator[Callable[[
         yield show
 
 
+def _ask_password(database: Database) -> str:
+    """Ask for the password of a database's user, once in a command, which may read the database several times."""
+    known: dict[Database, str] = click.get_current_context().meta.setdefault(PASSWORD_VARIABLE, {})
+    if database not in known:
+        known[database] = os.fsdecode(ask_password(f"Password of {database.user}"))
+    return known[database]
+
+
 def _read_influxdb(
     database: Database, collected: Collected, options: ImportOptions, policy: str
 ) -> SourceSummary:
     """Read a running InfluxDB into `collected`. Options for tables are rejected."""
     if options.has_other_than("is_integer"):
         raise FileRefused("a database names its series and times itself: leave out the options for tables")
+    password = os.environ.get(PASSWORD_VARIABLE) or (_ask_password(database) if database.user else "")
     with _progress_bar(database) as show:
         report = read_database(
             database,
             collected,
-            password=os.environ.get(PASSWORD_VARIABLE, ""),
+            password=password,
             policy=policy,
             on_measurement=show,
         )
