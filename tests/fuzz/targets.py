@@ -62,6 +62,7 @@ from appliance.model import (
 from appliance.mqtt.broker.codec.reasons import PacketError
 from appliance.mqtt.discovery.configs import UnreadableConfig
 from appliance.mqtt.messages.large_messages import VALUES_MAX
+from appliance.mqtt.messages.leaves import BAD_VALUE
 from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.mqtt.messages.reader import read_message
 from appliance.names.globs import matcher
@@ -495,9 +496,10 @@ def _mqtt_message(data: bytes) -> None:
     else:
         texts = [value for _, value, _ in found.values if isinstance(value, str)]
         numbers = [value for _, value, _ in found.values if not isinstance(value, str)]
-        assert max(len(texts), len(numbers)) <= VALUES_MAX
+        number_series = {series for series, value, _ in found.values if not isinstance(value, str)}
+        assert max(len(texts), len(number_series)) <= VALUES_MAX
         assert all(sensor and metric for (sensor, metric), _, _ in found.values)
-        assert all(number - number == 0 for number in numbers)
+        assert all(number - number == 0 or number is BAD_VALUE for number in numbers)
         assert all(len(text.encode()) <= 1_024 for text in texts)
 
 
@@ -811,6 +813,8 @@ TARGETS: Final[dict[str, Target]] = {
             b'domoticz/in\n{"idx":7,"svalue":"20.4;48","ts":1780000000.5,"rx":[{"rssi":-1,"eui":"01"}]}',
             b'a/set\nair,room=a t=3.5,n=8i,s="x" 1780000000\nair t=4',
             b"a/b\n1780000000.5:1:2",
+            b'plc\n{"l":[[{"id":"a","v":1,"q":false,"t":1780000000}],{"type":"t","ch":1},{"ts":1780000000,"x":1}]}',
+            b'a/b\n[{"bn":"a:","bt":1.78e9,"bv":1,"n":"x","v":2},{"n":"x","t":-5,"vs":"a"}]',
         ],
         words=[
             b'"',
