@@ -57,8 +57,6 @@ async def test_a_statement_that_asks_for_few_rows_gets_them(
     [
         STATEMENT,
         STATEMENT + " LIMIT 101",
-        STATEMENT.replace("mean(value)", "cumulative_sum(mean(value))")
-        + " fill(0) ORDER BY time DESC LIMIT 1",
     ],
 )
 async def test_no_answer_lacks_windows(server, small_answers, query: str) -> None:
@@ -69,3 +67,12 @@ async def test_no_answer_lacks_a_group_that_has_fallen_silent(server, small_answ
     await server.node.store("silent", "depth", {NOW_NS - DAY_NS: 1.0})
     query = STATEMENT + ", sensor ORDER BY time DESC LIMIT 2"
     assert "$timeFilter" in (await result_of(server, query, [DAY_NS, 0]))["error"]
+
+
+async def test_a_running_sum_with_a_limit_is_that_of_the_whole_range(server, small_answers) -> None:
+    query = (
+        STATEMENT.replace("mean(value)", "cumulative_sum(mean(value))")
+        + " fill(1) ORDER BY time DESC LIMIT 2"
+    )
+    # The sum runs in the order of the rows: the newest reading, which is 1, and then a filled window.
+    assert values_of((await result_of(server, query, [DAY_NS, 0]))["series"][0]) == [1, 2]

@@ -49,8 +49,7 @@ def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
 
 
 def _may_be_cut(plan: Plan) -> bool:
-    is_running_sum = any(call.name == "cumulative_sum" for call in plan.all_calls())
-    return bool(plan.statement.row_limit) and not plan.subqueries and not is_running_sum
+    return bool(plan.statement.row_limit) and not plan.subqueries
 
 
 def _has_all_rows(plan: Plan, points: Points) -> bool:
