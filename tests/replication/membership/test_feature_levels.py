@@ -4,12 +4,17 @@ it.
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from appliance import features
 from appliance.errors import DataDirectoryRefused, Overloaded
 from appliance.model import Verdict
 from appliance.replication.membership.feature_levels import REQUIREMENTS, Requirement
+from appliance.replication.scheduler import Event, Priority
+from appliance.replication.writes.write_path import WritePath
+from appliance.state.machine import StateMachine
 from tests.replication.harness import Cluster, Machine, cluster, put
 
 pytestmark = pytest.mark.slow
@@ -130,3 +135,29 @@ def test_a_peer_from_before_the_previous_release_is_told_the_way(level: int) -> 
         refusal = one.core.check_hello(hello)
         assert refusal is not None
         assert "upgrade through 0.8.0" in refusal.message
+
+
+def test_the_first_write_of_a_new_cluster_follows_the_raise(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(REQUIREMENTS, "put")
+    levels_at_put = []
+    apply_entry = StateMachine.apply_entry
+
+    def noting_apply(state: StateMachine, *entry):
+        applied = apply_entry(state, *entry)
+        levels_at_put.extend(state.feature_level for one in applied.operations if one.HasField("put"))
+        return applied
+
+    def write_at_once(core) -> None:
+        if core.engine.is_leader and not core.engine.has_committed_in_term:
+            core.submit(put(), made.clock.now_ns + 10**10, lambda _: None)
+
+    monkeypatch.setattr(StateMachine, "apply_entry", noting_apply)
+    # As when the leader's disk has its first entry before any follower answers.
+    monkeypatch.setattr(WritePath, "_can_propose", lambda _: True)
+    with cluster() as made:
+        for machine in made.machines.values():
+            machine.core.scheduler.add(
+                partial(write_at_once, machine.core), Priority.CONSENSUS, on=[Event.LEADERSHIP]
+            )
+        made.elect()
+    assert levels_at_put == [features.LEVEL] * 3
