@@ -19,14 +19,18 @@ class Patch(Protocol):
     def setattr(self, target: Any, name: str, value: Any) -> None: ...
 
 
-def mutate(patch: Patch, owner: type | ModuleType, name: str, old: str, new: str) -> None:
-    """Replace `old` by `new` in the source of the owner's function or property `name`."""
+def mutate(
+    patch: Patch, owner: type | ModuleType, name: str, old: str, new: str, *more: tuple[str, str]
+) -> None:
+    """Replace `old` by `new` in the source of the owner's function or property `name`. `more` has further pairs."""
     found = inspect.getattr_static(owner, name)
     function: Any = found.fget if isinstance(found, property) else found
     source = textwrap.dedent(inspect.getsource(function))
-    assert source.count(old) == 1, f"{name} holds {source.count(old)} times: {old}"
+    for before, after in ((old, new), *more):
+        assert source.count(before) == 1, f"{name} holds {source.count(before)} times: {before}"
+        source = source.replace(before, after)
     module = owner if isinstance(owner, ModuleType) else sys.modules[owner.__module__]
     changed: dict[str, Any] = {}
-    code = compile(source.replace(old, new), f"<{name} with a mutation>", "exec", dont_inherit=True)
+    code = compile(source, f"<{name} with a mutation>", "exec", dont_inherit=True)
     exec(code, vars(module), changed)
     patch.setattr(owner, name, changed[name])

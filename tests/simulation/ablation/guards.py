@@ -159,9 +159,8 @@ def splice_transfers(patch: Patch) -> None:
         "on_chunk",
         "incoming is None or incoming.transfer_id != chunk.transfer_id or incoming.member != member",
         "incoming is None",
+        ("chunk.offset != incoming.offset", "False"),
     )
-    mutate(patch, SnapshotReceiver, "_is_out_of_order", "chunk.is_resumable", "False")
-    mutate(patch, SnapshotReceiver, "_take", "chunk.offset != incoming.offset", "False")
 
 
 def take_any_chunk(patch: Patch) -> None:
