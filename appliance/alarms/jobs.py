@@ -7,6 +7,7 @@ from appliance.alarms.interfaces import NotificationSender
 from appliance.alarms.keeper import AlarmKeeper
 from appliance.alarms.node_problems import NodeProblems
 from appliance.alarms.notifications import NotificationDelivery
+from appliance.alarms.roll_ups import RollUpAlarms
 from appliance.replication.core import NodeCore
 
 
@@ -14,6 +15,7 @@ class AlarmJobs:
     def __init__(self, core: NodeCore, sender: NotificationSender) -> None:
         self.sender = sender
         self.keeper = AlarmKeeper(core, core.cluster_clock.wall_ns)
+        self.roll_ups = RollUpAlarms(core)
         self.notifications = NotificationDelivery(core, sender, core.cluster_clock.wall_ns)
         may_send = self.notifications.may_send
         self.heartbeats = Heartbeats(core, sender, may_send)

@@ -72,14 +72,19 @@ class LateArrivals:
         self._fit_table()
         return 0 if self._by_row["seen"][row] else int(self._by_row["at"][row])
 
+    def recurring_wait_ns(self, row: int, seen_ns: int) -> int:
+        """Return the wait for a batch that has recurred in the week before a time, or 0."""
+        self._fit_table()
+        waits, ends = self._waits["lengths"][row], self._waits["ends"][row]
+        return int(sorted(np.where(ends + LEARNED_NS > seen_ns, waits, 0).tolist())[-RECURRENCES])
+
     def upload_interval_ns(self, row: int, seen_ns: int, logged_ns: int) -> int:
         """Return the wait for a batch that is usual for a sender which was last seen then, or 0.
 
         logged_ns: what was known before a restart or a snapshot. It holds until this node has observed enough.
         """
-        self._fit_table()
+        interval_ns = self.recurring_wait_ns(row, seen_ns)
         waits, ends = self._waits["lengths"][row], self._waits["ends"][row]
-        interval_ns = sorted(np.where(ends + LEARNED_NS > seen_ns, waits, 0).tolist())[-RECURRENCES]
         # A sender that goes on after its backlog had an outage, and no habit.
         if seen_ns - ends.item(0) <= waits.item(0) / TIMER_INTERVALS:
             interval_ns = max(interval_ns, waits.item(0))

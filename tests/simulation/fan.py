@@ -41,7 +41,7 @@ class Fan:
         if self._is_resting() or not any(map(self._is_ready, self._machines)):
             self._schedule.after(300 * MILLISECOND_NS, self.upload)
             return
-        # The first computation evaluates only its newest window, so the excess before that must not fire.
+        # At level 18, the first computation evaluates only its newest window, so the first excess does not fire.
         values = [-9.0, 10.0 + self._window_count, 1.0]
         times = (BEGIN_NS + (self._window_count + place) * SECOND_NS for place in range(len(values)))
         write = Write([Reading(*NAMES, time, value) for time, value in zip(times, values, strict=True)])
@@ -67,4 +67,7 @@ class Fan:
         is_rolled_up = (
             means is not None and means.last_time == BEGIN_NS + (self._window_count - 1) * SECOND_NS
         )
-        return is_rolled_up and not (instance and instance.is_firing)
+        if not (means and is_rolled_up and instance):
+            return is_rolled_up
+        is_evaluated = instance.cursor is None or instance.cursor.read_until >= means.last_time
+        return is_evaluated and not instance.is_firing

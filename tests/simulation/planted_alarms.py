@@ -46,6 +46,8 @@ def time_lost_at_a_restart(patch: Patch) -> None:
 def only_the_newest_window(patch: Patch) -> None:
     """Evaluate only the last window of a round of roll-ups."""
     mutate(patch, AlarmWindows, "evaluate", "if series.names not in before:", "if True:")
+    newest = "earlier, Columns(windows.times[-1:], windows.values[-1:]), now)"
+    mutate(patch, AlarmWindows, "_evaluate_after", "earlier, windows, now)", newest)
 
 
 def everybody_sends(patch: Patch) -> None:

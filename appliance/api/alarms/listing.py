@@ -153,6 +153,8 @@ class AlarmListing:
             if awaits_first_window(self._state, rule):
                 return f"alarm {rule.name} waits for the first window of {rule.sensor}/{rule.metric}"
             kind = "text" if rule.is_on_text else "numbers"
+            if rule.number is not None:
+                kind = "text or numbers"
             said = (
                 f"alarm {rule.name} watches nothing: no series of {kind} matches {rule.sensor}/{rule.metric}"
             )

@@ -34,7 +34,7 @@ _SLOTS_MIN: Final = 64
 _WIDTH: Final = len(TIME_FIELDS)
 _COLUMNS: Final = (
     "_low", "_high", "_text_ids", "_holds_text", "is_bad", "is_on_text", "is_on_count", "rule_ids", "is_renewable",
-    "is_firing", "has_delay",
+    "is_firing", "has_delay", "_has_number",
 )  # fmt: skip
 
 
@@ -50,6 +50,9 @@ class AlarmBounds:
         self._text_ids: Bits = np.zeros(_SLOTS_MIN, np.int64)
         self._holds_text: Mask = np.zeros(_SLOTS_MIN, bool)
         """Whether the text of its rule is the one value that leaves an instance unchanged. Otherwise all others do."""
+
+        self._has_number: Mask = np.zeros(_SLOTS_MIN, bool)
+        """Whether a number stands for the text of its rule."""
 
         self._since = array("q", [0] * _WIDTH * _SLOTS_MIN)
         """The TIME_FIELDS of each slot. It grows in place, because the instances refer to it."""
@@ -94,6 +97,7 @@ class AlarmBounds:
         self.is_firing[slots] = [instance.is_firing for instance in instances]
         self.has_delay[slots] = rule.has_delay
         self.is_on_text[slots] = rule.is_on_text
+        self._has_number[slots] = rule.number is not None
         self.is_on_count[slots] = rule.is_on_count
         self.rule_ids[slots] = id(rule)
         if rule.is_on_text:
@@ -147,11 +151,12 @@ class AlarmBounds:
         unix_ns[renewed] = now.unix_ns
         return slots[~is_renewable]
 
-    def note_arrivals(self, slots: Rows, now: Now) -> None:
+    def note_arrivals(self, slots: Rows, now: Now, pause_ns: int) -> None:
         """Do for these slots what `InstanceTable.note_arrival` does."""
         _, _, arrived_ns, credit_ns = self._since_by_slot().T
-        slots = slots[arrived_ns[slots] != now.elapsed_ns]
         before_ns = arrived_ns[slots]
+        is_new = (before_ns == NO_ARRIVAL) | (now.elapsed_ns - before_ns >= pause_ns)
+        slots, before_ns = slots[is_new], before_ns[is_new]
         credit_ns[slots] = np.where(before_ns == NO_ARRIVAL, 0, now.elapsed_ns - before_ns)
         arrived_ns[slots] = now.elapsed_ns
 
@@ -174,7 +179,8 @@ class AlarmBounds:
         """
         ids = self._text_ids[slots]
         may_be_equal = is_text & (least <= ids) & (ids <= greatest)
-        return np.where(self._holds_text[slots], ~may_be_equal | (least != greatest), may_be_equal)
+        differs = np.where(self._holds_text[slots], ~may_be_equal | (least != greatest), may_be_equal)
+        return np.where(is_text, differs, differs | self._has_number[slots])
 
 
 def slots_of(instances: Sequence[AlarmInstance]) -> Rows:

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.limits import ALARM_TIME_MAX_NS
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Times
@@ -51,10 +52,25 @@ class Before(NamedTuple):
 
 
 class Delays(NamedTuple):
-    """interval_ns_max: the most that an interval adds without credit. end_after_ns: the good time that ends a cause."""
+    """How the own times of readings count.
+
+    interval_ns_max: the most that a doubtful interval adds without credit. end_after_ns: the good time that ends a
+    cause. backlog_until: the readings up to this time belong to a backlog. It is None at level 18, which doubts all.
+    """
 
     interval_ns_max: int
     end_after_ns: int
+    backlog_until: int | None
+
+    def are_trusted(self, intervals: Intervals | int, times: Times | int) -> Mask:
+        """Return which intervals before readings of these times count in full, because they are no step of a clock.
+
+        A clock that is set steps to the present, or comes from a date long past.
+        """
+        if self.backlog_until is None:
+            return np.zeros(np.shape(times), np.bool_)
+        is_backlog = (times <= self.backlog_until) & (intervals <= ALARM_TIME_MAX_NS)
+        return np.asarray(is_backlog | (intervals <= self.interval_ns_max))
 
 
 class Changes(NamedTuple):
@@ -163,6 +179,8 @@ def changes_of(
     covered, credit_ns = _covered(intervals * follows_bad, before.credit_ns, firsts, counts)
     capped = np.minimum(intervals, delays.interval_ns_max).astype(np.int64) * (is_bad & follows_bad)
     added = np.maximum(capped, np.minimum(covered, rule.for_ns))
+    is_trusted = follows_bad & delays.are_trusted(intervals, times)
+    added[is_trusted] = np.minimum(intervals[is_trusted], rule.for_ns)
     added[firsts] += before.bad_for_ns * was_bad
     totals = added.cumsum()
     turns_bad = is_change & is_bad
@@ -231,6 +249,8 @@ def verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:
     """Return two masks: the values that make an instance bad, and those that make it good. Others change nothing."""
     if rule.is_on_text:
         is_equal = (values.bits == rule.text_id) & (values.kinds == TEXT_KIND)
+        if rule.number is not None:
+            is_equal |= (values.floats == rule.number) & (values.kinds != TEXT_KIND)
         return (is_equal, ~is_equal) if rule.condition is Condition.IS else (~is_equal, is_equal)
     if rule.condition is not Condition.BELOW:
         return _compare(operator.gt, values, rule.limit), _compare(operator.le, values, rule.until)

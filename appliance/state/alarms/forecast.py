@@ -92,8 +92,8 @@ class AlarmForecast:
         if rule.is_silence:
             return was_bad
         if rule.is_on_text:
-            is_evaluated = instance is not None or isinstance(value, bytes)
-            is_bad = (value == rule.text.encode()) == (rule.condition is Condition.IS)
+            is_evaluated = instance is not None or rule.begins_with(is_text=isinstance(value, bytes))
+            is_bad = (value in (rule.text.encode(), rule.number)) == (rule.condition is Condition.IS)
             return is_evaluated and is_bad != was_bad
         if isinstance(value, bytes):
             return False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import MutableSequence
 from hashlib import sha256
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -15,6 +15,7 @@ from appliance.model import MeterKind
 from appliance.state.alarms.meter_window import MeterWindow
 from appliance.state.alarms.rules import END_AFTER_MIN_NS, Rule
 from appliance.state.log_times import Now
+from appliance.tsdb.series.present_readings import Reading
 from raftberry.internal.v1 import command_pb2
 
 NEVER: Final = (1 << 63) - 1
@@ -32,16 +33,35 @@ SINCE, SINCE_UNIX, ARRIVED, CREDIT = TIME_FIELDS = range(4)
 
 NO_ARRIVAL: Final = -1
 
+BACKLOG_AFTER_NS: Final = 10 * 1_000_000_000
+"""The age from which a reading belongs to a backlog, and the time within which writes are one arrival.
+
+With one value for both, a reading that could have come in an earlier write is either old or shares that write's credit.
+"""
+
 InstanceKey = tuple[str, str, str]
 """Names of the rule, the sensor and the metric. That of a silence is empty, or names a device behind a bridge."""
 
 
 class AlarmState(Struct):
-    """A rule with the state that all of its instances share. left_out: see AlarmRecord."""
+    """A rule with the state that all of its instances share. See AlarmRecord."""
 
     rule: Rule
     muted_until_ns: int = 0
     left_out: tuple[str, str] | None = None
+    set_unix_ns: int = 0
+    first_new_ref: int = 0
+
+
+class WindowCursor(NamedTuple):
+    """How far an instance has evaluated a roll-up.
+
+    read_until: the readings of the rolled-up series up to this time are evaluated, or older than the alarm.
+    newest: the last window that was evaluated, which stands in for the present reading.
+    """
+
+    read_until: int
+    newest: Reading | None = None
 
 
 class AlarmInstance:
@@ -66,6 +86,7 @@ class AlarmInstance:
     __slots__ = (
         "bad_for_ns",
         "changed_time",
+        "cursor",
         "ended_time",
         "is_bad",
         "is_firing",
@@ -109,6 +130,9 @@ class AlarmInstance:
         self.remind_at_ns = 0
         self.silent_before_ns = 0
         self.meter = MeterWindow(rule.within_ns) if rule.is_on_count else None
+        self.cursor: WindowCursor | None = None
+        """Set if the leader brings the values: see state/retention/watched_windows.py."""
+
         self.known_kind = _PLAIN_METER
         """The kind of its meter unless the owner has declared one. The leader brings it into the log."""
 
@@ -276,7 +300,16 @@ def instance_record(instance: AlarmInstance) -> bytes:
         arrived_nano=None if instance.arrived_ns == NO_ARRIVAL else instance.arrived_ns,
         credit_nano=instance.credit_ns,
         ended_time=instance.ended_time,
+        cursor=_cursor_record(instance.cursor) if instance.cursor else None,
     ).SerializeToString(deterministic=True)
+
+
+def _cursor_record(cursor: WindowCursor) -> command_pb2.WatchRecord.Cursor:
+    record = command_pb2.WatchRecord.Cursor(read_until=cursor.read_until)
+    if newest := cursor.newest:
+        record.window_time = newest.time
+        setattr(record, "integer" if isinstance(newest.value, int) else "number", newest.value)
+    return record
 
 
 def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
@@ -300,6 +333,10 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
     instance.muted_until_ns = record.muted_until_nano
     instance.remind_at_ns = record.remind_at_nano
     instance.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
+    if record.HasField("cursor"):
+        field = record.cursor.WhichOneof("value")
+        newest = Reading(record.cursor.window_time, getattr(record.cursor, field)) if field else None
+        instance.cursor = WindowCursor(record.cursor.read_until, newest)
     if rule.is_on_count:
         instance.meter = MeterWindow(rule.within_ns, record.meter)
         instance.known_kind = MeterKind(record.known_kind or MeterKind.METER)

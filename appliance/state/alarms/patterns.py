@@ -106,7 +106,7 @@ class PatternCheck:
         search.next_row += len(keys)
         search.has_reached_end |= search.next_row == len(self._keys)
         for key in filter(self._series.rows.__contains__, keys):
-            if is_text_key(key) != rule.is_on_text:
+            if not rule.begins_with(is_text=is_text_key(key)):
                 continue
             sensor, metric = names_of(key)
             if is_sensor(sensor) and is_metric(metric) and rule.means_metric(metric):

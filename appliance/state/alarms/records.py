@@ -70,7 +70,12 @@ def stored_problem(key: ProblemKey) -> tuple[bytes, bytes]:
 
 
 def stored_rule(state: AlarmState) -> tuple[bytes, bytes]:
-    message = command_pb2.AlarmRecord(rule=rule_message(state.rule), muted_until_nano=state.muted_until_ns)
+    message = command_pb2.AlarmRecord(
+        rule=rule_message(state.rule),
+        muted_until_nano=state.muted_until_ns,
+        set_unix_nano=state.set_unix_ns,
+        first_new_ref=state.first_new_ref,
+    )
     if state.left_out is not None:
         message.left_out.sensor, message.left_out.metric = state.left_out
     return rule_key(state.rule.name), record_of(message)
@@ -125,4 +130,6 @@ def _decode(kind: bytes, value: bytes) -> Stored:
         return command_pb2.WatchRecord.FromString(value)
     record = command_pb2.AlarmRecord.FromString(value)
     left_out = (record.left_out.sensor, record.left_out.metric) if record.HasField("left_out") else None
-    return AlarmState(rule_of(record.rule), record.muted_until_nano, left_out)
+    return AlarmState(
+        rule_of(record.rule), record.muted_until_nano, left_out, record.set_unix_nano, record.first_new_ref
+    )

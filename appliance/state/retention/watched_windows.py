@@ -1,7 +1,10 @@
-"""Evaluates the new windows of a round of roll-ups, as a batch of readings is evaluated.
+"""Evaluates the windows of the roll-ups that alarms watch, as a batch of readings is evaluated.
 
-Invariant: a window is evaluated once, when it becomes the newest, and again only if it changes while it is the newest.
-Of a roll-up's first computation only the newest counts, however many rounds it takes. Loop thread only.
+`apply` cannot read whether a window is complete, or which mean a chart draws for it. So a round of roll-ups only renews
+silences. Each instance on values has a cursor, and the leader brings the windows after it (alarms/roll_ups.py).
+
+At level 18 there are no cursors. A round evaluates its own windows, but of a first computation only the newest.
+Loop thread only.
 """
 
 from __future__ import annotations
@@ -10,6 +13,8 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from appliance import features
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import (
     ALL_FIGURES,
@@ -18,18 +23,24 @@ from appliance.names.roll_ups import (
     Width,
     roll_up_metric,
     rolled_from,
+    width_key,
 )
 from appliance.state.alarms.batches import AlarmBatches
+from appliance.state.alarms.bounds import slots_of
+from appliance.state.alarms.instance_table import InstanceTable
+from appliance.state.alarms.instances import AlarmInstance, AlarmState, WindowCursor
 from appliance.state.alarms.links import AlarmLinks
+from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Rule
+from appliance.state.alarms.series import is_history
 from appliance.state.log_times import Now
 from appliance.state.retention.policies import Policy
 from appliance.state.retention.zones import ZoneTable
-from appliance.times.nanoseconds import TIME_MIN
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.encoding.kinds import FLOAT_KIND
 from appliance.tsdb.encoding.series_keys import Names
-from appliance.tsdb.head import bits_of
+from appliance.tsdb.head import Rows, bits_of
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable, decode_columns_of
@@ -60,13 +71,136 @@ def watched_widths(rule: Rule, source: Names, policy: Policy | None) -> list[Wid
 
 class AlarmWindows:
     def __init__(
-        self, series: SeriesTable, zones: ZoneTable, links: AlarmLinks, batches: AlarmBatches
+        self,
+        series: SeriesTable,
+        zones: ZoneTable,
+        rules: RuleTable,
+        instances: InstanceTable,
+        links: AlarmLinks,
+        batches: AlarmBatches,
     ) -> None:
         self._series = series
         self._present = series.present
         self._zones = zones
         self._links = links
         self._batches = batches
+        self._rules = rules
+        self._instances = instances
+        self.changed: dict[Names, None] = {}
+        """The rolled-up series whose alarms may have new windows. The leader takes them. It is not replicated."""
+
+    @property
+    def _has_cursors(self) -> bool:
+        return self._instances.feature_level >= features.V0_9
+
+    # Cursors
+
+    def note_change(self, instance: AlarmInstance) -> None:
+        _, sensor, metric = instance.key
+        self.changed[sensor, rolled_from(metric)[0]] = None
+
+    def note_setting(self, state: AlarmState, now: Now) -> None:
+        """Record in a rule on roll-ups what is older than it, for the roll-ups that do not exist yet."""
+        state.set_unix_ns = now.unix_ns if now.unix_ns >= CLOCK_EARLIEST_UNIX_NANO else TIME_MAX
+        state.first_new_ref = self._series.next_ref
+
+    def begin_now(self, instances: Iterable[AlarmInstance]) -> list[AlarmInstance]:
+        """Give new instances a cursor after all stored readings. Return those that continue one of a replaced rule."""
+        continued = []
+        for instance in instances:
+            if instance.cursor or (source := self._source_of(instance)) is None:
+                continue
+            earlier = self._instances.by_key.get(instance.key)
+            if earlier and earlier.cursor:
+                continued.append(instance)
+                self._begin(instance, earlier.cursor)
+            else:
+                self._begin(instance, WindowCursor(min(source.last_time, self._present.horizon)))
+        return continued
+
+    def adopt_instances(self, now: Now) -> None:
+        """Give the instances of level 18 their cursors, at the windows that they have evaluated last."""
+        for name, state in self._rules.states.items():
+            if "@" in state.rule.metric:
+                self.note_setting(state, now)
+                self._rules.dirty_rules.add(name)
+        for instance in self._instances.by_key.values():
+            if (source := self._source_of(instance)) and (series := self._series.find(*instance.key[1:])):
+                newest = None if is_history(self._series, series) else self._present.of(series)
+                self._instances.change(instance)
+                self._begin(instance, WindowCursor(newest.time if newest else source.last_time, newest))
+
+    def _source_of(self, instance: AlarmInstance) -> Series | None:
+        """Return the series that this cluster rolls up for an instance that needs a cursor, or None."""
+        _, sensor, metric = instance.key
+        source_metric, width = rolled_from(metric)
+        if width is None or instance.rule.is_silence or instance.rule.is_on_text or not self._has_cursors:
+            return None
+        source = self._series.find(sensor, source_metric)
+        is_rolled_up = source and source.roll_up and width_key(width) in dict(source.roll_up.rolled_from)
+        return source if is_rolled_up else None
+
+    def _begin(self, instance: AlarmInstance, cursor: WindowCursor) -> None:
+        instance.cursor = cursor
+        self.note_change(instance)
+
+    def _begin_with_roll_up(self, instances: Iterable[AlarmInstance]) -> None:
+        """Give the instances of a new roll-up a cursor after the readings that are older than their rules."""
+        for instance in instances:
+            if instance.cursor is None and (source := self._source_of(instance)):
+                state = self._rules.states[instance.rule.name]
+                is_new = source.series_ref >= state.first_new_ref
+                self._instances.change(instance)
+                self._begin(
+                    instance, WindowCursor(TIME_MIN if is_new else min(source.last_time, state.set_unix_ns))
+                )
+
+    def evaluate_complete(self, brought: Iterable[command_pb2.TurnAlarms.Windows], now: Now) -> None:
+        """Evaluate the windows that the leader has brought, and advance the cursors."""
+        for message in brought:
+            instance = self._instances.by_key.get((message.alarm, message.sensor, message.metric))
+            series = self._series.find(message.sensor, message.metric)
+            if not (instance and series and instance.cursor):
+                continue
+            if instance.cursor.read_until != message.read_from:
+                self.note_change(instance)
+                continue
+            self._instances.change(instance)
+            newest = None
+            if message.HasField("columns"):
+                ((_, windows),) = decode_columns_of([message.columns])
+                newest = self._evaluate_after(instance, series, instance.cursor.newest, windows, now)
+            elif instance.is_bad:
+                self._instances.set_bad(instance, False, now)
+            instance.cursor = WindowCursor(message.read_until, newest)
+
+    def _evaluate_after(
+        self, instance: AlarmInstance, series: Series, earlier: Reading | None, windows: Columns, now: Now
+    ) -> Reading | None:
+        if earlier and (repeated_ns := earlier.time - windows.times.item(0)) > 0:
+            # Late readings have changed windows that counted towards the delay already.
+            instance.bad_for_ns = max(instance.bad_for_ns - repeated_ns, 0)
+            earlier = None
+        return self._evaluate(series, slots_of([instance]), earlier, windows, now)
+
+    def _evaluate(
+        self, series: Series, slots: Rows, earlier: Reading | None, windows: Columns, now: Now
+    ) -> Reading | None:
+        """Evaluate some instances of a roll-up on its windows after `earlier`, and return the last window."""
+        import_end = self._end_among(self._present.import_ends, series)
+        for is_import in (True, False):
+            if (is_taken := (windows.times <= import_end) == is_import).any():
+                taken = Columns(windows.times[is_taken], windows.values[is_taken])
+                self._batches.evaluate_windows(series.row, slots, earlier, taken, now, is_import=is_import)
+                earlier = Reading(taken.times.item(-1), taken.values.item(-1))
+        return earlier
+
+    def _end_among(self, ends: dict[int, int], roll_up: Series) -> int:
+        """Return the later one of the times that a roll-up and its source have in `ends`, or TIME_MIN."""
+        source = self._series.find(roll_up.sensor, rolled_from(roll_up.metric)[0])
+        return max(ends.get(one.series_ref, TIME_MIN) for one in (roll_up, source) if one)
+
+    # Rounds
 
     def newest(self, rolled: command_pb2.RollUpReadings) -> Newest:
         """Return the newest windows of the series that a round is about to change."""
@@ -85,32 +219,35 @@ class AlarmWindows:
         if rolled.rolled_to_unix_nano <= newest:
             created = filter(None, (self._series.find(rolled.sensor, metric) for metric in begun))
             rows = np.array([series.row for series in created])
-            for ends in (self._present.history_ends, self._present.import_ends):
-                self._present.advance_ends(ends, rows, np.full(len(rows), newest - 1))
+            self._present.advance_ends(self._present.history_ends, rows, np.full(len(rows), newest - 1))
+            if not self._has_cursors:
+                self._present.advance_ends(self._present.import_ends, rows, np.full(len(rows), newest - 1))
 
     def evaluate(
         self, rolled: command_pb2.RollUpReadings, names: Iterable[Names], before: Newest, now: Now
     ) -> None:
         """Evaluate the alarms of these series of a round, which was just written. before: from `newest`."""
-        source = self._series.find(rolled.sensor, rolled.metric)
+        if rolled.metric and self._has_cursors:
+            self.changed[rolled.sensor, rolled.metric] = None
         for series in filter(None, (self._series.find(*name) for name in names)):
-            refs = [one.series_ref for one in (series, source) if one]
-            history_end = max(self._present.history_ends.get(ref, TIME_MIN) for ref in refs)
+            history_end = self._end_among(self._present.history_ends, series)
             present = self._present.of(series)
-            if present is None or present.time <= history_end or not self._links.of_row(series.row, now):
+            if present is None or present.time <= history_end:
                 continue
+            if not (instances := self._links.of_row(series.row, now)):
+                continue
+            self._begin_with_roll_up(instances)
             windows = self._windows_of(series, rolled)
             earlier = before.get(series.names)
             since = TIME_MIN if earlier is None else earlier.time
             if series.names not in before:
                 since = present.time
             is_new = (windows.times >= max(since, history_end + 1)) & (windows.times <= present.time)
-            import_end = max(self._present.import_ends.get(ref, TIME_MIN) for ref in refs)
-            for is_import in (True, False):
-                if (is_taken := is_new & ((windows.times <= import_end) == is_import)).any():
-                    taken = Columns(windows.times[is_taken], windows.values[is_taken])
-                    self._batches.evaluate_windows(series.row, earlier, taken, now, is_import=is_import)
-                    earlier = Reading(taken.times.item(-1), taken.values.item(-1))
+            if is_new.any():
+                new = Columns(windows.times[is_new], windows.values[is_new])
+                self._batches.renew_by_windows(series.row, earlier, new, now)
+                if others := [one for one in instances if not (one.rule.is_silence or one.cursor)]:
+                    self._evaluate(series, slots_of(others), earlier, new, now)
         self._present.end_operation()
 
     def _windows_of(self, series: Series, rolled: command_pb2.RollUpReadings) -> Columns:

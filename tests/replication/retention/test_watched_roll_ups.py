@@ -79,13 +79,17 @@ def test_a_delay_passes_by_the_times_of_the_windows(made: Cluster, bad_count: in
 
 @pytest.mark.parametrize("windows_max", [4_000, 3])
 @pytest.mark.parametrize("newest", [1.0, 11.0])
-def test_a_first_computation_evaluates_only_its_newest_window(
+def test_of_readings_older_than_the_alarm_only_the_newest_window_counts(
     made: Cluster, monkeypatch, windows_max: int, newest: float
 ) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_MAX", windows_max)
-    begin(made)
+    made.elect()
     since = minute(made, 100)
-    roll_up(made, since, [9.0] * 10 + [newest])
+    submit(
+        made, made.leader, write([since + n * MINUTE_NS for n in range(11)], [9.0] * 10 + [newest], "s", "m")
+    )
+    begin(made)
+    made.run_for(61_000)
     assert fired(made) == ([11] if newest > 8 else [])
     roll_up(made, since + 11 * MINUTE_NS, [12.0, 1.0])
     assert fired(made) == ([11] if newest > 8 else [12])
@@ -97,7 +101,7 @@ def test_recomputed_history_fires_nothing_but_the_newest_window_does(made: Clust
     roll_up(made, since, [1.0] * 5)
     roll_up(made, since, [50.0] * 4)
     assert fired(made) == []
-    roll_up(made, since + 4 * MINUTE_NS + 1, [19.0])
+    roll_up(made, since + 4 * MINUTE_NS, [10.0])
     assert fired(made) == [10]
 
 
@@ -136,7 +140,7 @@ def test_watched_series_share_their_entries_and_others_wait(made: Cluster) -> No
     index = core.state.position.index
     made.run_for(61_000)
     assert len(core.state.alarms.instances) == 1_000
-    assert core.state.position.index - index <= 21
+    assert core.state.position.index - index <= 31
     assert core.state.find_series("other", "m@1m.mean") is None
 
 

@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance import features
+from appliance.limits import ALARM_TIME_MAX_NS, CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.roll_ups import ROLL_UP_DELAY_NS
 from appliance.state.alarms.instances import end_after_ns
 from appliance.state.alarms.node_problems import NODES_ALARM, TOLD
@@ -18,12 +19,13 @@ from appliance.tsdb.encoding.series_keys import names_of
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.checkers.alarm_meter import MeterReference
 from tests.simulation.checkers.series_numbers import SeriesNumbers, Value
-from tests.simulation.failure import CheckFailed
+from tests.simulation.failure import CheckFailed, require
 from tests.simulation.fan import NAMES, SHAKING
 from tests.simulation.household import COUNT, FLICKER, GONE, HOT, NAG, QUIET, SENSOR, SIESTA, SPIKE
 from tests.simulation.schedule import SECOND_NS
 
 FUTURE_NS = 300 * SECOND_NS
+BACKLOG_NS = 10 * SECOND_NS
 RULES = {rule.name: rule for rule in (COUNT, GONE, HOT, NAG, QUIET, SHAKING, SIESTA, SPIKE)}
 
 
@@ -77,6 +79,7 @@ def is_siesta(unix_ns: int) -> bool:
 class AlarmReference:
     def __init__(self) -> None:
         self.elapsed_ns = 0
+        self._level = features.FIRST
         self.counts: Counter[str] = Counter()
         self.watched: dict[str, Watched] = {}
         self._told_ns: dict[str, int] = {}
@@ -105,6 +108,10 @@ class AlarmReference:
         """The first window of the fan's roll-up that is no history."""
 
         self._fan: dict[int, float] = {}
+        self._fan_history: int | None = None
+        """From level 19 on, once the fan has an alarm: the time of its last reading that is older than the alarm."""
+
+        self._fan_read_until: int | None = None
 
         self._problems: set[tuple[str, str]] = set()
         self._numbers = SeriesNumbers()
@@ -145,10 +152,16 @@ class AlarmReference:
         readings = [(time, value) for key, time, value in logged.readings if names_of(key) == own]
         self._fan |= {time: float(value) for key, time, value in logged.readings if names_of(key) == NAMES}
         match operation.WhichOneof("kind"):
-            case "roll_up":
+            case "raise_feature_level":
+                if self._level < features.V0_9 <= operation.raise_feature_level.level:
+                    self._note_fan_history()
+                self._level = max(self._level, operation.raise_feature_level.level)
+            case "roll_up" if self._level < features.V0_9:
                 self._roll_up(operation.roll_up)
             case "set_alarm":
                 name = operation.set_alarm.rule.name
+                if name == SHAKING.name:
+                    self._note_fan_history()
                 self._changed_times.pop(name, None)
                 self._ended.discard(name)
                 # Only these alarms are set after the first numbers.
@@ -165,6 +178,8 @@ class AlarmReference:
                     self._problems ^= {problem}
                     self._events.append(Event(NODES_ALARM, report.ringing))
             case "turn_alarms":
+                for windows in operation.turn_alarms.windows:
+                    self._take_windows(windows)
                 for turn in operation.turn_alarms.turns:
                     self._turn(turn)
             case "write" if readings:
@@ -175,8 +190,26 @@ class AlarmReference:
                 for reading in readings:
                     self._write([reading], self._horizon(unix_ns))
 
+    def _note_fan_history(self) -> None:
+        self._fan_history = max(self._fan, default=0)
+
+    def _take_windows(self, windows: command_pb2.TurnAlarms.Windows) -> None:
+        """Judge the windows that the leader has brought. Each must have the value that held in it."""
+        if self._fan_read_until not in (None, windows.read_from):
+            return
+        self._fan_read_until = windows.read_until
+        if self._first_window is None:
+            assert self._fan_history is not None
+            self._first_window = self._fan_history + 1
+        means = decode_columns(windows.columns)
+        for time, mean in zip(means.times.tolist(), means.values.tolist(), strict=True):
+            held = self._fan[max(one for one in self._fan if one <= time)]
+            require(mean == held, "alarm", f"the fan's window at {time} has the mean {mean}, not {held}")
+            self._newest_window = max(self._newest_window, time)
+            self._judge(SHAKING, time, mean, is_bad=mean > SHAKING.limit)
+
     def _roll_up(self, rolled: command_pb2.RollUpReadings) -> None:
-        """Judge each window from the newest on, but of the first computation only the last."""
+        """Judge as level 18 does: each window from the newest on, but of the first computation only the last."""
         for means in (decode_columns(one) for one in rolled.columns if one.metric == SHAKING.metric):
             if self._first_window is None:
                 finished = min(max(self._fan), self._last_finished_window())
@@ -228,20 +261,24 @@ class AlarmReference:
         if newest > max(before, other.time_within(horizon)):
             self._judge(GONE, own.time, own.value, is_bad=False)
         if is_counted and before:
-            self._add_hot_time(max(newest - before, 0), own.value, value_before)
+            self._add_hot_time(max(newest - before, 0), newest, own.value, value_before)
         for rule in (HOT, NAG, SIESTA, SPIKE):
             self._judge(rule, own.time, own.value, is_bad=own.value > rule.limit)
 
     def _note_arrival(self) -> None:
-        if self._arrived_ns != self.elapsed_ns:
+        pause_ns = BACKLOG_NS if self._level >= features.V0_9 else 1
+        if self._arrived_ns is None or self.elapsed_ns - self._arrived_ns >= pause_ns:
             self._credit_ns = 0 if self._arrived_ns is None else self.elapsed_ns - self._arrived_ns
             self._arrived_ns = self.elapsed_ns
 
-    def _add_hot_time(self, interval_ns: int, value: float, value_before: Value) -> None:
+    def _add_hot_time(self, interval_ns: int, time: int, value: float, value_before: Value) -> None:
         hot = self.watched.get(HOT.name)
         if hot is None or hot.is_firing or not hot.is_bad:
             return
         free_ns = HOT.for_ns // 2 if value > HOT.limit else 0
+        is_backlog = time <= self.unix_ns - BACKLOG_NS and interval_ns <= ALARM_TIME_MAX_NS
+        if self._level >= features.V0_9 and (is_backlog or interval_ns <= HOT.for_ns // 2):
+            free_ns = interval_ns
         self._hot_for_ns += min(interval_ns, max(free_ns, self._credit_ns))
         self._credit_ns = max(self._credit_ns - interval_ns, 0)
         if self._hot_for_ns >= HOT.for_ns:

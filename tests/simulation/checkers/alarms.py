@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from appliance.alarms.interfaces import Message
+from appliance.alarms.keeper import upload_wait_ns
 from appliance.model import MemberId, Verdict
 from appliance.state import Applied
 from raftberry.internal.v1 import command_pb2, peer_pb2
@@ -188,8 +189,19 @@ class AlarmChecker(Checker):
         require(not (is_due and is_over), "alarm_in_time", f"{SIESTA.name} is still held back")
         hot = self._reference.watched.get(HOT.name)
         if hot is not None and hot.is_bad and not hot.is_firing:
-            late_ns = self._waited_ns(hot.since_ns) - HOT.for_ns
+            late_ns = self._waited_ns(hot.since_ns) - HOT.for_ns - self._upload_wait_ns()
             require(late_ns < LATE_NS_MAX, "alarm_in_time", f"{HOT.name} is {late_ns:,} ns late")
+
+    def _upload_wait_ns(self) -> int:
+        """Return the leader's wait for an upload of the hot sensor, which only outages of minutes can teach it."""
+        cores = [machine.process.core for machine in self._machines if machine.process is not None]
+        waits = (
+            upload_wait_ns(core.state, instance, core.cluster_clock.wall_ns())
+            for core in cores
+            for instance in core.state.alarms.instances.values()
+            if core.engine.is_leader and instance.rule.name == HOT.name
+        )
+        return max(waits, default=0)
 
     def is_settled(self, machines: Iterable[Machine]) -> bool:
         """Return whether no message is left to send, as far as these machines know."""

@@ -10,10 +10,11 @@ from itertools import accumulate
 import pytest
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.model import IMPORT_PRODUCER_PREFIX
 from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.times.nanoseconds import HOUR_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.util.batched import batched
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
@@ -34,9 +35,13 @@ def backlog(values: Sequence[float | str], step_ns: int = 15 * SECOND) -> list[R
     [
         pytest.param(backlog([90.0] * 5), True, id="just long enough"),
         pytest.param(backlog([90.0] * 5, 15 * SECOND - 1), False, id="just too short"),
-        pytest.param(backlog([20.0, *[90.0] * 4, 20.0, *[90.0] * 4]), False, id="a good reading between"),
+        pytest.param(backlog([20.0, *[90.0] * 3, 20.0, *[90.0] * 4]), False, id="a good reading between"),
         pytest.param(backlog([90.0, 75.0, 75.0, 75.0, 90.0]), True, id="not back at until"),
-        pytest.param(backlog([90.0] * 2, 10 * MINUTE), False, id="a step of a clock"),
+        pytest.param(backlog([*[90.0] * 4, 20.0]), True, id="up to the good reading"),
+        pytest.param(backlog([20.0, 90.0, 20.0], 10 * MINUTE), True, id="a door"),
+        pytest.param(backlog([90.0] * 2, HOUR_NS - 10 * SECOND), True, id="just a backlog"),
+        pytest.param(backlog([90.0] * 2, HOUR_NS - 9 * SECOND), False, id="a step of a clock"),
+        pytest.param(backlog([90.0] * 2, -31 * DAY_NS)[::-1], False, id="a clock that was never set"),
         pytest.param(backlog([90.0] * 3, 10 * MINUTE), True, id="two long intervals"),
         pytest.param(backlog([90.0] + [math.nan] * 6), False, id="NaN"),
         pytest.param(backlog([90.0] * 3) * 3, False, id="repeated"),
@@ -85,18 +90,35 @@ def test_an_import_adds_nothing() -> None:
 @pytest.mark.parametrize("size", [1, 100])
 @pytest.mark.parametrize("last", [20.0, 90.0])
 @pytest.mark.parametrize(("wait_ns", "fires"), [(MINUTE - 1, False), (MINUTE, True)])
+@pytest.mark.parametrize("level", [features.OLDEST, features.LEVEL])
 def test_one_interval_counts_as_far_as_the_wait_for_it_covers_it(
-    size: int, last: float, wait_ns: int, fires: bool
+    size: int, last: float, wait_ns: int, fires: bool, level: int
 ) -> None:
-    home = Home(HOT)
-    first, *others = backlog([20.0, 90.0, last], 10 * MINUTE)
+    home = Home(HOT, level=level)
     home.wait(HOUR_NS)
-    send(home, [first])
+    send(home, backlog([20.0]))
     home.reopen()
     home.wait(wait_ns)
+    others = [Reading("oven", "t", NOW, 90.0), Reading("oven", "t", home.unix_ns, last)]
     for some in batched(others, size):
         home.commit(write_batch(home.state, some, by_ref=size == 1))
     assert [text.partition(".")[0] for text in history(home)] == ["oven t was 90, above 80 for 1 min"] * fires
+
+
+@pytest.mark.parametrize("pause_s", [0, 1, 9, 10, 50])
+@pytest.mark.parametrize("closed_ago_s", [0, 5, 600])
+@pytest.mark.parametrize(("open_s", "fires"), [(59, False), (60, True), (1_500, True)])
+def test_a_door_fires_however_late_its_second_write_comes(
+    pause_s: int, closed_ago_s: int, open_s: int, fires: bool
+) -> None:
+    home = Home(HOT)
+    send(home, [Reading("oven", "t", home.unix_ns, 20.0)])
+    home.wait(HOUR_NS)
+    closed = home.unix_ns - closed_ago_s * SECOND
+    send(home, [Reading("oven", "t", closed - open_s * SECOND, 90.0)])
+    home.wait(pause_s * SECOND)
+    send(home, [Reading("oven", "t", closed, 20.0)])
+    assert len(history(home)) == fires
 
 
 @pytest.mark.parametrize("last", [20.0, 90.0])

@@ -7,8 +7,10 @@ from msgspec.structs import replace
 
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
+from appliance.util.batched import batched
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
+from tests.state.alarms.test_batches import send
 from tests.state.fakes import NOW
 
 OPEN = Rule("open", "door", "*", Condition.IS, text="open")
@@ -59,3 +61,30 @@ def test_a_batch_rings_an_alarm_once_beside_a_rule_with_a_longer_name() -> None:
     )
     door.says(1.0, 2.0)
     assert door.history() == ["is 1, above 0"]
+
+
+FAULT = Rule("fault", "pump", "fault", Condition.IS, text="true", number=1.0)
+
+
+@pytest.mark.parametrize("size", [1, 100])
+@pytest.mark.parametrize(
+    ("condition", "values", "fires"),
+    [
+        (Condition.IS, [0.0, 1.0, 0.0], True),
+        (Condition.IS, [1], True),
+        (Condition.IS, ["unavailable", 1.0], True),
+        (Condition.IS, [0.0, "true"], True),
+        (Condition.IS, [0.0, "false", 0.0], False),
+        (Condition.IS_NOT, [1.0, "true", 1.0], False),
+        (Condition.IS_NOT, [1.0, 0.0], True),
+    ],
+)
+def test_a_state_that_was_expected_may_come_as_text_or_as_a_number(
+    condition: Condition, values: list, fires: bool, size: int
+) -> None:
+    home = Home(replace(FAULT, condition=condition))
+    readings = [Reading("pump", "fault", NOW + number, value) for number, value in enumerate(values)]
+    for some in batched(readings, size):
+        send(home, some)
+        home.reopen()
+    assert (len(home.state.alarms.instances), len(home.state.alarms.events.by_id)) == (1, fires)

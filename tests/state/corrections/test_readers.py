@@ -306,9 +306,9 @@ async def roll_up(api: Api) -> None:
 
 
 @asynccontextmanager
-async def started(disk: MemoryDisk) -> AsyncIterator[Api]:
+async def started(disk: MemoryDisk, **options: int) -> AsyncIterator[Api]:
     with patch("tests.memory_node.MemoryDisk", return_value=disk):
-        async with memory_node() as node, serving(node) as api:
+        async with memory_node(**options) as node, serving(node) as api:
             yield api
 
 

@@ -1,4 +1,7 @@
-"""Alarms on roll-ups judge the windows that queries give."""
+"""Alarms on roll-ups judge the windows that queries give, which the rounds bring at level 18.
+
+For later levels, see tests/alarms/test_roll_ups.py.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from appliance import features
 from appliance.errors import ConditionFailed, CorruptData
 from appliance.limits import ROLL_UPS_MAX
 from appliance.node.reads.newest import newest
@@ -43,7 +47,7 @@ EACH = Rule("each", "s", "m@*", Condition.ABOVE, 1e9, 1e9)
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
-    async with started(MemoryDisk()) as api:
+    async with started(MemoryDisk(), level=features.OLDEST) as api:
         for operation in (
             set_policy(Policy("*", "m", 0, (RollUp(WIDTH, 0),))),
             *map(set_alarm, (WARM, EACH)),
