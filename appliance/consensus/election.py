@@ -110,7 +110,11 @@ class Election:
         return UNFIT_MS if self.has_given_way else min(self._delay_ns() // MILLISECOND_NS, UNFIT_MS)
 
     def _may_campaign(self) -> bool:
-        return self._replica.is_voter and self._replica.now_ns() >= self._abstains_until_ns
+        replica = self._replica
+        # H58: a new term would discard the vote that waits for the disk.
+        return (
+            replica.is_voter and replica.log.is_vote_durable and replica.now_ns() >= self._abstains_until_ns
+        )
 
     def tick(self) -> None:
         """Start a pre-vote if the election timeout has passed. A node that may not campaign only forgets its leader."""

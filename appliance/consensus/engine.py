@@ -214,10 +214,8 @@ class Engine:
             self._reads.tick()
             self._reschedule()
             return
-        is_stalled = self._is_disk_stalled(self._replica.options.election_timeout_min_ns)
-        if is_stalled:
-            self._step_down_if_stalled()
-        elif not core.is_leader:
+        is_stalled = self._commit_ns() > self._replica.options.election_timeout_min_ns
+        if not is_stalled and not core.is_leader:
             self._election.tick()
         if core.is_leader:
             self._reads.begin_silent_round(self._replica.options.heartbeat_ns)
@@ -492,6 +490,17 @@ class Engine:
         replica.record("asked_to_take_over", replica.log.last_index, follower, **attributes)
         replica.send(follower, frame)
 
+    def step_down(self, reason: str) -> None:
+        """Stop leading, so that the other voters elect a leader. The only voter stays."""
+        if self.is_leader and not self._replica.is_alone:
+            self._replica.record("stepped_down", self._replica.log.last_index, reason=reason)
+            self._core.step_down()
+            self._schedule_tick(self._replica.now_ns())
+
+    def has_stored_committed(self, follower: MemberId) -> bool:
+        """Return whether a follower has acknowledged all that this leader has committed."""
+        return self._replica.followers[follower].acknowledged_index >= self.commit_index
+
     # snapshots -------------------------------------------------------------------------------------------
 
     def begin_snapshot_for(self, member: MemberId) -> None:
@@ -571,19 +580,9 @@ class Engine:
         )
         self._on_configured()
 
-    def _is_disk_stalled(self, bound_ns: int) -> bool:
-        """Return whether the running commit of the journal has taken longer than `bound_ns`."""
-        began = self._commit_began_ns
-        return began is not None and self._replica.now_ns() - began > bound_ns
-
-    def _step_down_if_stalled(self) -> None:
-        """Stop leading if the disk is stalled, because every caller waits for it. Another node can lead."""
-        if not self.is_leader or self._replica.is_alone:
-            return
-        if self._is_disk_stalled(self._replica.options.leader_fallback_ns):
-            self._replica.record("stepped_down", self._replica.log.last_index, reason="disk_stalled")
-            self._core.step_down()
-            self._election.postpone()
+    def _commit_ns(self) -> int:
+        """Return the time that the running commit of the journal has taken. 0 if none is running."""
+        return 0 if self._commit_began_ns is None else self._replica.now_ns() - self._commit_began_ns
 
     def _check_pace(self) -> None:
         """Overtake late frames and give way if the link fails, once per heartbeat. Call it just before a round."""

@@ -22,6 +22,9 @@ from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, Schedule
 Result = TypeVar("Result")
 
 SLOW_NS_MAX = 5_000 * MILLISECOND_NS
+CHEAP_CARD_NS = (600 * MILLISECOND_NS, 2_400 * MILLISECOND_NS)
+"""The least and the most time of a flush on a cheap SD card. Some take longer than two election timeouts."""
+
 STALL_POLL_NS = 20 * MILLISECOND_NS
 """How often a stalled job looks whether its stall was ended early."""
 
@@ -59,8 +62,12 @@ class DiskSpeed(Struct):
 
     slow_until_ns: int = 0
     slow_factor: int = 1
+    is_cheap_card: bool = False
+    """Whether each commit of journal and store takes a time within CHEAP_CARD_NS."""
 
     def draw_ns(self, rng: random.Random, now_ns: int) -> int:
+        if self.is_cheap_card:
+            return rng.randint(*CHEAP_CARD_NS)
         spread = self.commit_ns_median * rng.uniform(0.3, 2.0)
         if now_ns < self.slow_until_ns:
             return min(int(spread * self.slow_factor), SLOW_NS_MAX)

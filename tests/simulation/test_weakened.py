@@ -94,6 +94,7 @@ def test_only_a_sound_node_takes_over(weakness: Weakness, who: str, size: int, c
         (Handover, "_attempt", Weakness.SLOW_JOURNAL, "leader", "healthy_majority_commits"),
         (Handover, "slow_for_ns", Weakness.SLOW_APPLY, "leader", "slow_leader_is_told"),
         (Handover, "slow_for_ns", Weakness.SLOW_JOURNAL, "all", "slow_leader_is_told"),
+        (WritePath, "_can_propose", Weakness.CHEAP_CARD, "all", "slow_cards_commit"),
         (WritePath, "delayed_ns", Weakness.SLOW_SENDING, "all", "waiting_is_told"),
     ],
 )

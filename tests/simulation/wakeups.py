@@ -105,7 +105,7 @@ class WakeupCheck:
         if not engine._replica.others and core.scheduler.waiting.get(Event.CONFIRMED):
             # Others confirm a leader at its next heartbeat, and the only voter confirms itself no sooner.
             return True
-        # A leader notices at its next heartbeat that it has no majority, or that its disk has stalled.
+        # A leader notices at its next heartbeat that it has no majority.
         timeout_ns = core.consensus_options.election_timeout_min_ns
         has_majority = (engine.confirmed_ns() or 0) > core.scheduler.now_ns() - timeout_ns
         # A confirmation by a member that has lost its vote since then proves none.
@@ -114,7 +114,7 @@ class WakeupCheck:
             one for one in replica.others if replica.followers[one].echoed_round >= reads._confirmed
         ]
         has_majority &= len(confirming) + 1 >= replica.majority
-        return not has_majority or core.pipeline.busy_ns() > timeout_ns
+        return not has_majority
 
     def _run_out_of_turn(self, job: Job) -> None:
         """Run a job, and undo what it has asked of the scheduler: a missing timer must stay missing."""

@@ -1,7 +1,8 @@
 """A lasting weakness of some voters under a steady load. The other faults end before a cluster would heal itself.
 
 While a majority is healthy, its writes commit and alarms are sent within a bound. While a node's writes do not commit,
-or a slow node leads, a problem says so. And whoever is weak, leadership does not circle.
+or a slow node leads, a problem says so. And whoever is weak, leadership does not circle. Writes go on even if all cards
+are cheap ones.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ STEP_NS = 250 * MILLISECOND_NS
 LOAD_BITS_PER_SECOND = 100_000
 WEAK_BITS_PER_SECOND = 40_000
 SLOW_JOURNAL_NS = 1_500 * MILLISECOND_NS
-"""Below the time after which a leader steps down."""
+"""Below the time after which a commit is overdue."""
 
 SLOW_APPLY_NS = 700 * MILLISECOND_NS
 """The time for one entry, in which the load adds several."""
@@ -54,6 +55,7 @@ class Weakness(Enum):
     HUNG_STORE = auto()
     SLOW_JOURNAL = auto()
     SLOW_APPLY = auto()
+    CHEAP_CARD = auto()
 
 
 class _Sensor(Client):
@@ -123,6 +125,24 @@ class _AlarmWatch:
             raise CheckFailed("healthy_majority_alarms", f"no recent alarm was sent; {world.describe()}")
 
 
+class _CommitWatch:
+    """Checks that the cluster goes on committing entries, however long each write takes."""
+
+    def __init__(self, world: World, voters: Sequence[Machine]) -> None:
+        self._world = world
+        self._voters = voters
+        self._index = 0
+        self._committed_ns = world.schedule.now_ns
+
+    def check(self) -> None:
+        world = self._world
+        index = max(_process_of(machine).core.engine.commit_index for machine in self._voters)
+        if index > self._index:
+            self._index, self._committed_ns = index, world.schedule.now_ns
+        if world.schedule.now_ns - self._committed_ns > HEALED_WITHIN_NS:
+            raise CheckFailed("slow_cards_commit", f"nothing was committed; {world.describe()}")
+
+
 def run_weakened(
     world: World, voters: Sequence[Machine], weak: Sequence[Machine], weakness: Weakness, rng: random.Random
 ) -> None:
@@ -140,6 +160,7 @@ def run_weakened(
     within_ns = HEALED_WITHIN_NS + back_off_ns
     alarms = _AlarmWatch(world, sensors, within_ns) if world.alarms is not None and has_majority else None
     term_count = len(world.raft.leaders)
+    commits = _CommitWatch(world, voters)
     # Readings fill the memory, and large values the links.
     kinds = ["write"] * (1 + 4 // len(voters)) if weakness is Weakness.HUNG_STORE else ["put"]
     for _ in range((DURATION_NS + back_off_ns) // STEP_NS):
@@ -151,6 +172,8 @@ def run_weakened(
             _check(world, sensor, within_ns, must_commit=has_majority and sensor.machine not in weak)
         if alarms is not None:
             alarms.check()
+        if weakness is Weakness.CHEAP_CARD:
+            commits.check()
     if weakness in (Weakness.SLOW_JOURNAL, Weakness.SLOW_APPLY) and (leader := world.leader()) in weak:
         is_told = bool(slow_leader_problem(_process_of(leader).core))
         require(is_told, "slow_leader_is_told", world.describe())
@@ -162,6 +185,7 @@ def run_weakened(
     world.network.uplinks.lift_limits()
     for machine in weak:
         machine.speed.store_stalled_until_ns = machine.speed.journal_extra_ns = 0
+        machine.speed.is_cheap_card = False
         _process_of(machine).set_apply_time(0)
 
 
@@ -190,6 +214,8 @@ def _weaken(world: World, machine: Machine, weakness: Weakness) -> None:
             machine.speed.journal_extra_ns = SLOW_JOURNAL_NS
         case Weakness.SLOW_APPLY:
             _process_of(machine).set_apply_time(SLOW_APPLY_NS)
+        case Weakness.CHEAP_CARD:
+            machine.speed.is_cheap_card = True
 
 
 def _process_of(machine: Machine | None) -> Process:

@@ -30,6 +30,9 @@ HUNG_NS: Final = 60 * SECOND_NS
 """The delay from which a leader serves nobody. It then hands over however often it has done so, and also to a node that
 has given way for its link: after a few such handovers, all followers have."""
 
+HUNG_JOURNAL_NS: Final = 10 * SECOND_NS
+"""The length of a commit at which a leader steps down although it knows no quicker node. A slow card takes seconds."""
+
 
 class Handover:
     """Decides when this leader gives way and to which follower, and holds proposals while that one takes over."""
@@ -66,6 +69,8 @@ class Handover:
     def _hand_over_if_unfit(self) -> None:
         """Hand over if this leader's disk is full or its delay lasts, and a follower would do better."""
         node = self._node
+        if node.engine.is_leader:
+            self._watch_running_commit()
         if not node.engine.is_leader:
             self._slow_since_ns = self._unfit_since_ns = None
             return
@@ -83,6 +88,29 @@ class Handover:
             self._attempt(successors, "disk_full", now_ns - self._unfit_since_ns)
         elif is_slow and (successors := self._quicker_followers(delay_ns)):
             self._attempt(successors, cause, now_ns - self._unfit_since_ns)
+
+    def _watch_running_commit(self) -> None:
+        """Step down if a commit is overdue and a follower is far quicker, or if the journal hangs.
+
+        A transfer would wait for that commit. Among equally slow disks, an election would only add to the wait.
+        """
+        node = self._node
+        overdue_ns = node.consensus_options.leader_fallback_ns
+        busy_ns = node.pipeline.busy_ns()
+        if busy_ns < overdue_ns:
+            self._job.poll_in(overdue_ns - busy_ns, slack_ns=0)
+            return
+        self._job.poll_in(UNFIT_POLL_NS, slack_ns=0)
+        # Short election timeouts make a commit overdue before users feel it.
+        delay_ns = max(self._delay.stated_ns(), FELT_DELAY_NS)
+        has_successor = any(
+            is_far_quicker(node.engine.delay_of(follower), than_ns=delay_ns)
+            and node.engine.has_stored_committed(follower)
+            and not self._lack_of_space(follower)
+            for follower in self._answering_followers()
+        )
+        if has_successor or busy_ns >= HUNG_JOURNAL_NS:
+            node.engine.step_down("disk_stalled")
 
     def _majority_with_space(self) -> list[MemberId]:
         """Return the followers with space if they are a majority. Otherwise any leader would refuse writes."""

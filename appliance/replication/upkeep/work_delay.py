@@ -67,7 +67,7 @@ class WorkDelay:
 
     @property
     def lasting_ns(self) -> int:
-        """The time after which a delay is no hiccup: twice that after which a leader with a hung journal steps down."""
+        """The time after which a delay is no hiccup: twice that after which a commit of the journal is overdue."""
         return 2 * self._node.consensus_options.leader_fallback_ns
 
     def may_take_over(self, leader_store_ns: int) -> bool:
