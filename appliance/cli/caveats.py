@@ -27,16 +27,23 @@ class CaveatNotes:
         self._named: list[Caveat] = []
         self._counts: Counter[int] = Counter()
 
+    @property
+    def has_dropped(self) -> bool:
+        return Caveat.REASON_DROPPED in self._counts
+
     def collect(self, responses: Iterator[QueryResponse]) -> Iterator[QueryResponse]:
         """Pass the responses through, and remember the first SERIES_MAX caveats of each reason."""
         for response in responses:
             for caveat in response.caveats:
+                if caveat in self._named:
+                    continue
                 self._counts[caveat.reason] += 1
                 if self._counts[caveat.reason] <= SERIES_MAX:
                     self._named.append(caveat)
             yield response
 
     def print_all(self, connection: Connection, asked: QueryRequest) -> None:
+        """Print the caveats. asked: the request for the integral or the mean weighted by time, if there is one."""
         advice = [""] * len(self._named)
         # The query has succeeded. If the cluster fails now, the warnings go without their advice.
         with suppress(RaftberryError):
@@ -67,7 +74,7 @@ def _advice(connection: Connection, asked: QueryRequest, caveat: Caveat) -> str:
     found = [one for part in connection.collect(LIST_DESCRIPTIONS, request) for one in part.descriptions]
     if caveat.reason == Caveat.REASON_HELD:
         is_state = any(one.kind == device_pb2.KIND_STATE for one in found)
-        return "" if is_state or asked.as_chart else " --as-chart leaves silences out."
+        return "" if is_state or asked.as_chart else " Without --no-as-chart, silences are left out."
     if caveat.reason == Caveat.REASON_FALL:
         restarts = any(one.meter_kind == device_pb2.METER_KIND_RESTARTING for one in found)
         return "" if restarts else " If it may run backwards: `series set SENSOR METRIC --kind net`."

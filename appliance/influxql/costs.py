@@ -19,9 +19,6 @@ from appliance.tsdb.index.search import both_visible
 TIME_S: Final = 120
 """The time limit of a request. It is generous, so that a slow board can still read years of a house's sensors."""
 
-TIME_WITH_ROLL_UPS_S: Final = 2 * TIME_S
-"""A statement that roll-ups make too large is computed a second time, without them."""
-
 MEMORY_BYTES: Final = 64 * MIB
 """The memory of all queries together, with the answers that wait for their clients. The largest statement fits."""
 
@@ -43,7 +40,7 @@ ROLLED_WINDOWS: Final = Limit(
     100_000_000,
     "the request reads more than 100000000 windows of roll-ups; take a shorter time or fewer series",
 )
-"""Beyond it, a statement uses the readings alone. That many take under a minute on a PC."""
+"""That many take under a minute on a PC."""
 ROLLED_WINDOW_S: Final = 10e-6
 """The time that a request gains for each of them. It is twenty times a PC's, so that a slow board answers too."""
 ROLLED_SERIES_WINDOWS: Final = 2_000

@@ -16,6 +16,7 @@ from appliance.influxql import costs
 from appliance.influxql.batches import PointBuffer, Reduction, transformed
 from appliance.influxql.engine import fill as fills
 from appliance.influxql.engine.aggregates import AggregateContext
+from appliance.influxql.engine.fetch import Lost
 from appliance.influxql.engine.points import WORK_BYTES, Points, aligned, size_bytes
 from appliance.influxql.engine.values import Type, Values
 from appliance.influxql.engine.windows import Windows
@@ -23,6 +24,7 @@ from appliance.influxql.evaluation import Span, Workspace, evaluate, type_of
 from appliance.influxql.expressions import Call, Constant, Duration, Name, Operation, walk
 from appliance.influxql.functions import FUNCTIONS, Aggregate, Argument, Math, Transform
 from appliance.influxql.incomplete.dropped import uses_roll_ups
+from appliance.influxql.incomplete.losses import Losses
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan, tags_among_arguments
 from appliance.influxql.stored import Groups, ReadRequest, StoredInput
@@ -75,6 +77,10 @@ class Execution:
         ]
         only = FUNCTIONS[plan.calls[0].name] if len(plan.calls) == 1 else None
         self._has_one_selector = isinstance(only, Aggregate) and only.is_selector
+        self._losses = Losses(self.windows)
+        """What the functions computed so far lack."""
+        self._filled_groups: list[int] = []
+        """The groups that have all the rows that LIMIT allows. With the newest first, they need no older ones."""
         self._statistic_names = self._statistics_by_field()
         self._step_count = sum(
             len(node.operators) if isinstance(node, Operation) else isinstance(node, Call)
@@ -100,7 +106,30 @@ class Execution:
             batches = self._batches(
                 ReadRequest(None, self._plan.beside, self._span, self.groups, limit=limit)
             )
-            yield from map(self._calculated, batches if self.is_streamed else [self._collected(batches)])
+            if self.is_streamed:
+                yield from map(self._calculated, batches)
+                return
+            rows = self._collected(batches)
+            if limit and self._is_subquery:
+                self._filled_groups = np.flatnonzero(np.bincount(rows.groups) == statement.row_limit).tolist()
+            yield self._calculated(rows)
+
+    def lost(self) -> Iterable[tuple[int, Lost]]:
+        """Return what the rows of some groups lack, because only roll-ups hold it. Call it after `rows`."""
+        if self._plan.calls:
+            return self._losses.by_group.items()
+        found = Losses(self.windows, self._lost_to_rows(self._plan.beside, self._span))
+        for group in self._filled_groups if self._workspace.is_descending else ():
+            found.by_group.pop(group, None)
+        return found.by_group.items()
+
+    def _lost_to_rows(self, fields: Collection[Name], span: Span) -> Iterator[tuple[int, Lost]]:
+        """Yield what the points of some fields lack, once they have been read."""
+        if self._workspace.scan.roll_ups is None:
+            return
+        for subquery in self._subqueries:
+            yield from subquery.lost(self.groups)
+        yield from self._stored.lost_to_readings(fields, span, self.groups, self.windows)
 
     def streamed_rows(self) -> Iterator[Points]:
         """Yield all rows of a streamable plan with one group, in order, without LIMIT and OFFSET."""
@@ -122,7 +151,10 @@ class Execution:
             self._workspace.budget.charge(costs.STEPS, len(rows) * (len(columns) + self._step_count))
         with self._workspace.budget.reservation() as memory:
             memory.add(size_bytes(len(rows), len(rows.beside) + len(columns)))
-            known = {name: self._without_gaps(name, values, rows) for name, values in rows.beside.items()}
+            known = {
+                name: self._losses.unfilled(rows, values, self._without_gaps(name, values, rows))
+                for name, values in rows.beside.items()
+            }
             beside: dict[Hashable, Values] = {
                 index: evaluate(item.expression, known, len(rows), self._workspace)
                 for index, item in enumerate(columns)
@@ -180,11 +212,26 @@ class Execution:
         function = FUNCTIONS[call.name]
         assert not isinstance(function, Math)
         if isinstance(function, Transform):
-            batches = self._transformed(call, function, span)
-        else:
-            points = self._aggregated(call, function, span, self.groups)
-            batches = iter([self._in_windows(points, function, span)] if len(points) else [])
+            points = self._collected(self._transformed(call, function, span), is_outermost=is_outermost)
+            if isinstance(field := call.arguments[0], Name) and (self._is_subquery or function.sums_up):
+                self._losses.add(self._lost_to_rows([field], span))
+            if function.sums_up:
+                self._losses.refuse_any(call.name)
+            return points
+        points = self._aggregated(call, function, span, self.groups)
+        losses = Losses(self.windows, self._lost_to_aggregate(call, span))
+        points = losses.whole_results(points, call.name)
+        self._losses.add(losses.by_group.items())
+        batches = [self._in_windows(points, function, span, losses)] if len(points) else []
         return self._collected(batches, is_outermost=is_outermost)
+
+    def _lost_to_aggregate(self, call: Call, span: Span) -> Iterable[tuple[int, Lost]]:
+        """Return what the aggregate lacks that was computed last."""
+        if not isinstance(field := call.arguments[0], Name):
+            return self._losses.by_group.items()
+        if uses_roll_ups(self._plan, call):
+            return self._stored.lost_to_statistics
+        return self._lost_to_rows([field], span)
 
     def _collected(self, batches: Iterable[Points], *, is_outermost: bool = True) -> Points:
         """Merge batches into one sorted result. With `is_outermost`, apply LIMIT and OFFSET, and check the size."""
@@ -324,7 +371,7 @@ class Execution:
             )
         return batch
 
-    def _in_windows(self, points: Points, function: Aggregate, span: Span) -> Points:
+    def _in_windows(self, points: Points, function: Aggregate, span: Span, losses: Losses) -> Points:
         """Set the time of an aggregate's results to their windows' start, and add the empty windows as fill() says."""
         if function.has_own_times or (self._has_one_selector and not self.windows):
             return points
@@ -345,7 +392,9 @@ class Execution:
         with self._workspace.budget.reservation() as memory:
             memory.add(size_bytes(grid.size, len(points.beside)) + grid.size * WORK_BYTES)
             points = grid.points()
-            return replace(points, values=self._filled(points, function))
+            return replace(
+                points, values=losses.unfilled(points, points.values, self._filled(points, function))
+            )
 
     def _filled(self, points: Points, function: Aggregate) -> Values:
         values = points.values

@@ -100,6 +100,9 @@ class Transform(_OfPoints, frozen=True):
     looks_back: bool = True
     """Whether it reads one window more, for its first result."""
 
+    sums_up: bool = False
+    """Whether each result depends on all points before it."""
+
 
 class Math(Struct, frozen=True):
     """A function of the numbers of one row."""
@@ -225,6 +228,7 @@ FUNCTIONS: Final[dict[str, Aggregate | Transform | Math]] = {
         transforms.cumulative_sum,
         transforms.history_of_cumulative_sum,
         looks_back=False,
+        sums_up=True,
         at_step=AtStep.ACCUMULATED,
     ),
     "elapsed": Transform(

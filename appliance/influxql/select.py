@@ -17,7 +17,7 @@ from appliance.influxql.evaluation import Workspace
 from appliance.influxql.execution import readable_span
 from appliance.influxql.expressions import Select
 from appliance.influxql.finding import open_catalog
-from appliance.influxql.incomplete.dropped import calls_rolled_function, wants_roll_ups
+from appliance.influxql.incomplete.dropped import calls_aggregate, wants_roll_ups
 from appliance.influxql.planning import Planner, buckets_of, shape_of
 from appliance.influxql.results import BEGINNING, END, Table, encode_result
 from appliance.influxql.show import databases, retention_policies, show
@@ -105,7 +105,7 @@ async def _select(
     """Plan a SELECT, run it on a snapshot of its series, and pass its tables and warnings to `encode`."""
     budget = context.budget
     buckets = [*map(context.completed, buckets_of(statement))]
-    catalog = await open_catalog(context, buckets, with_dropped=calls_rolled_function(statement))
+    catalog = await open_catalog(context, buckets, with_dropped=calls_aggregate(statement))
     planner = Planner(context, catalog)
     planned = cache(partial(planner.plan, statement))
 
@@ -114,7 +114,7 @@ async def _select(
         if keys != planner.keys:
             return
         readable = readable_span(plan, now_ns)
-        if scan.roll_ups is None and wants_roll_ups(plan, scan, readable.start_ns):
+        if scan.roll_ups is None and wants_roll_ups(plan, scan, readable):
             raise _NeedsRollUps
         workspace = Workspace(
             catalog,

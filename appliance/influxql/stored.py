@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from appliance.influxql import costs
 from appliance.influxql.engine import pruning
 from appliance.influxql.engine.aggregates import SECOND_STATISTIC
-from appliance.influxql.engine.fetch import Levelling, Piece, Selection, Skips, Statistic, Statistics
+from appliance.influxql.engine.fetch import Levelling, Lost, Piece, Selection, Skips, Statistic, Statistics
 from appliance.influxql.engine.points import WORK_BYTES, Points, aligned, size_bytes
 from appliance.influxql.engine.values import VALUE_BYTES, Integers, Mask, Numbers, Type, Values
 from appliance.influxql.engine.windows import Windows
@@ -116,6 +116,8 @@ class StoredInput:
         self._statistics: dict[ValueType, Statistics] = {}
         self._statistics_key: Hashable = None
         """What the cached statistics were read for. The next function often needs them too."""
+        self.lost_to_statistics: list[tuple[int, Lost]] = []
+        """What the cached statistics of some groups lack, although they went on with roll-ups."""
 
     def has_statistics(self, field: Name, statistics: Collection[str]) -> bool:
         """Return whether the store's window statistics can answer an aggregate of `field`, without reading rows."""
@@ -176,6 +178,7 @@ class StoredInput:
 
     def drop_statistics(self) -> None:
         """Drop the cached statistics, and release their memory."""
+        self.lost_to_statistics = []
         while self._statistics:
             self._workspace.scan.release(self._statistics.popitem()[1])
 
@@ -201,14 +204,29 @@ class StoredInput:
             is_levelled=bool(wanted.field and wanted.field.is_levelled),
             uses_roll_ups=uses_roll_ups,
             admit=self._charge_roll_ups,
+            on_lost=lambda group, lost: self.lost_to_statistics.append((group, lost)),
         )
+
+    def lost_to_readings(
+        self, fields: Collection[Name], span: Span, groups: Groups, windows: Windows
+    ) -> Iterator[tuple[int, Lost]]:
+        """Yield the group of each series of these fields that has roll-ups, and what its readings alone lack."""
+        for field in fields:
+            for indexes in self._of_types(field, takes_text=False).values():
+                for position, lost in self._workspace.scan.lost(
+                    *span.within(self._workspace.readable),
+                    among=indexes + self._first_position,
+                    grid=windows.grid(),
+                    admit=self._charge_roll_ups,
+                ):
+                    yield self._groups(groups).item(position - self._first_position), lost
 
     def _charge_roll_ups(self, rolled: Selection) -> None:
         count = rolled.window_count + len(rolled.positions) * costs.ROLLED_SERIES_WINDOWS
         budget = self._workspace.budget
         budget.charge(costs.ROLLED_WINDOWS, count)
         rolled_s = budget.charged(costs.ROLLED_WINDOWS) * costs.ROLLED_WINDOW_S
-        budget.prolong_to(costs.TIME_WITH_ROLL_UPS_S + rolled_s)
+        budget.prolong_to(costs.TIME_S + rolled_s)
 
     def batches(self, wanted: ReadRequest) -> Iterator[Points]:
         """Read the wanted readings in batches of bounded size, join them into rows, and yield those that pass WHERE."""

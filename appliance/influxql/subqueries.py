@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import Protocol
 
 import numpy as np
 
 from appliance.influxql import stored
+from appliance.influxql.engine.fetch import Lost
 from appliance.influxql.engine.points import WORK_BYTES, Points, size_bytes
 from appliance.influxql.engine.values import VALUE_BYTES, Integers, Type, Values
 from appliance.influxql.engine.windows import Windows
@@ -31,6 +33,8 @@ class Inner(Protocol):
 
     def rows(self) -> Iterator[Points]: ...
 
+    def lost(self) -> Iterable[tuple[int, Lost]]: ...
+
 
 class Subquery:
     """A subquery, with the plan and the windows of the query around it."""
@@ -51,10 +55,12 @@ class Subquery:
         self._execute = execute
         self._index_of = {item.name: index for index, item in reversed(list(enumerate(plan.columns)))}
         self._cached: dict[tuple[Span, Groups], tuple[Inner, list[Points]]] = {}
+        self._newest: Inner | None = None
 
     def batches(self, wanted: ReadRequest) -> Iterator[Points]:
         """Yield the rows that pass the condition, as points of the outer groups."""
         inner, batches = self._rows(wanted)
+        self._newest = inner
         for rows in batches:
             if not len(rows):
                 continue
@@ -71,6 +77,16 @@ class Subquery:
                     name: self._column(name, rows, inner.groups) for name in wanted.beside
                 }
                 yield Points(outer[rows.groups], rows.times, values, beside)
+
+    def lost(self, groups: Groups) -> Iterator[tuple[int, Lost]]:
+        """Yield what the rows of the newest `batches` lack, with the outer group that lacks it."""
+        if self._newest is None or not (found := list(self._newest.lost())):
+            return
+        outer = self._newest.groups.within(groups)
+        for group, lost in found:
+            # The bounds are those of stored values, and not of what the subquery computes from them.
+            lost.least, lost.greatest = -math.inf, math.inf
+            yield outer.item(group), lost
 
     def _rows(self, wanted: ReadRequest) -> tuple[Inner, Iterable[Points]]:
         """Run the subquery for the wanted range and groups, and return its execution and its batches.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from itertools import chain, groupby, islice
 from typing import Any, Final
@@ -16,7 +16,6 @@ from zoneinfo import ZoneInfo
 import numpy as np
 from msgspec.structs import replace
 
-from appliance.influxql.costs import TIME_WITH_ROLL_UPS_S, AnswerTooLarge
 from appliance.influxql.engine.points import Points
 from appliance.influxql.engine.texts import Texts
 from appliance.influxql.engine.values import Integers, Type, Values
@@ -28,7 +27,6 @@ from appliance.influxql.lexer import UNITS_NS
 from appliance.influxql.planning import Plan
 from appliance.influxql.results import VALUES_AT_ONCE, Row, Table
 from appliance.influxql.stored import Groups
-from appliance.node.budget import OverBudget
 from appliance.times.nanoseconds import TIME_MIN
 
 _EPOCH_UNITS: Final = frozenset(("u", "µ", "ms", "s", "m", "h"))
@@ -41,22 +39,8 @@ def select_tables(plan: Plan, workspace: Workspace, epoch: str) -> tuple[Iterato
 
     Read each table before the next. Raises StatementError, NotApplied.
     """
-    points, groups = _rows_within_limits(plan, workspace)
+    points, groups = rows_that_fit(plan, workspace)
     return _tables(plan, workspace, epoch, points, groups), list(about_dropped(plan, workspace.scan))
-
-
-def _rows_within_limits(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
-    """Do as `rows_that_fit`. If its roll-ups exceed a limit on sizes, use the readings alone.
-
-    The time decides nothing, or the load would change an answer unseen. A request that runs out of it is refused.
-    """
-    # A trial (engine/slots.py) has no deadline and little memory. It must fail, so that a slot gives the whole answer.
-    if workspace.scan.roll_ups and workspace.budget.has_deadline:
-        workspace.budget.prolong_to(TIME_WITH_ROLL_UPS_S)
-        with suppress(AnswerTooLarge, OverBudget), workspace.budget.attempt(workspace.memory):
-            return rows_that_fit(plan, workspace)
-        workspace.scan.forget_roll_ups()
-    return rows_that_fit(plan, workspace)
 
 
 def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups: Groups) -> Iterator[Table]:

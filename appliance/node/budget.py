@@ -19,7 +19,6 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final, Self, TypeVar
 
@@ -167,21 +166,6 @@ class Budget:
         if self._loop_of_thread is not None:
             # That moves the timer of `run` to the new deadline.
             self._loop_of_thread.call_soon_threadsafe(self.extend, 0)
-
-    @property
-    def has_deadline(self) -> bool:
-        return self._deadline is not None
-
-    @contextmanager
-    def attempt(self, memory: Reservation) -> Iterator[None]:
-        """Leave enough for a cheaper attempt: refund the block's counts and memory if it fails."""
-        counts, size_bytes = self._counts.copy(), memory.size_bytes
-        try:
-            yield
-        except Exception:
-            self._counts = counts
-            memory.add(size_bytes - memory.size_bytes)
-            raise
 
     def reserve(self, size_bytes: int) -> None:
         """Reserve memory until the request ends; a negative size gives it back. Raises OverBudget, Overloaded."""

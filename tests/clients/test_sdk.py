@@ -647,6 +647,13 @@ def test_a_forked_child_cannot_write_and_the_parent_sends_at_its_exit(node):
     assert len(node.series["pump", "bar"]) == 1
 
 
+def test_an_integral_leaves_out_the_time_of_a_dead_plug_unless_told_otherwise(client, node):
+    minutes = [*range(61), *range(49 * 60, 50 * 60 + 1)]
+    node.store("plug", "power", {T + minute * 60 * 10**9: 1_000.0 for minute in minutes})
+    assert values(client.query(aggregate="integral")) == [pytest.approx(2_000)]
+    assert values(client.query(aggregate="integral", as_chart=False)) == [pytest.approx(50_000)]
+
+
 def test_the_first_caveats_of_a_query_are_logged(client, node, caplog):
     for number in range(7):
         node.store(f"meter{number}", "kwh", {T: 100.0, T + 10**9: 102.0, T + 2 * 10**9: 1.0})

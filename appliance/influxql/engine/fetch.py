@@ -19,6 +19,7 @@ from appliance.tsdb.query.chosen import SeriesList
 from appliance.tsdb.query.correcting import Lineage
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Piece
+from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.scanning import Selection
 from appliance.tsdb.query.scan import Extremes, Scan, Skips
 from appliance.tsdb.query.window_statistics import Statistic, Statistics
@@ -28,6 +29,7 @@ __all__ = [
     "Extremes",
     "Levelling",
     "Lineage",
+    "Lost",
     "Piece",
     "Scan",
     "Selection",

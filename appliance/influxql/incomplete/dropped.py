@@ -10,21 +10,23 @@ import numpy as np
 
 from appliance.influxql.engine.fetch import Scan
 from appliance.influxql.engine.values import Type
+from appliance.influxql.evaluation import Span
 from appliance.influxql.expressions import Call, Name, Select, walk
+from appliance.influxql.functions import FUNCTIONS, Aggregate
 from appliance.influxql.planning import Plan
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.times.text import format_time
 from appliance.tsdb.query.caveats import Reason
 
-ROLLED_FUNCTIONS: Final = frozenset({"min", "max", "mean", "stddev"})
+ROLLED_FUNCTIONS: Final = frozenset({"min", "max", "spread", "mean", "sum", "count", "stddev"})
 
 
-def calls_rolled_function(statement: Select) -> bool:
-    """Return whether a statement or a subquery may use roll-ups. Its fields then exist in dropped weeks too."""
+def calls_aggregate(statement: Select) -> bool:
+    """Return whether a statement or a subquery has an aggregate. Its fields then exist in dropped weeks too."""
     nodes = (node for item in statement.items for node in walk(item.expression))
-    if any(isinstance(node, Call) and node.name in ROLLED_FUNCTIONS for node in nodes):
+    if any(isinstance(node, Call) and isinstance(FUNCTIONS[node.name], Aggregate) for node in nodes):
         return True
-    return any(isinstance(source, Select) and calls_rolled_function(source) for source in statement.sources)
+    return any(isinstance(source, Select) and calls_aggregate(source) for source in statement.sources)
 
 
 def uses_roll_ups(plan: Plan, call: Call) -> bool:
@@ -37,11 +39,14 @@ def uses_roll_ups(plan: Plan, call: Call) -> bool:
     return not (needs_rows or is_truncated or field.is_levelled)
 
 
-def wants_roll_ups(plan: Plan, scan: Scan, start_ns: int) -> bool:
-    """Return whether the plan or a subquery could use roll-ups for readings that the scan lacks from a time on."""
-    if plan.subqueries:
-        return any(wants_roll_ups(subquery, scan, start_ns) for subquery in plan.subqueries)
-    return any(uses_roll_ups(plan, call) for call in plan.all_calls()) and scan.may_lack_readings(start_ns)
+def wants_roll_ups(plan: Plan, scan: Scan, readable: Span) -> bool:
+    """Return whether the plan or a subquery needs roll-ups, to go on with them or to learn what it lacks."""
+    if not plan.calls:
+        return any(wants_roll_ups(subquery, scan, readable) for subquery in plan.subqueries)
+    is_plain = not (plan.subqueries or plan.row_condition or plan.statement.window_ns)
+    if is_plain and all(call.name == "last" for call in plan.calls):
+        return scan.may_lack_last(readable.start_ns, min(readable.end_ns, plan.statement.end_ns))
+    return scan.may_lack_readings(readable.start_ns)
 
 
 def about_dropped(plan: Plan, scan: Scan) -> Iterator[str]:

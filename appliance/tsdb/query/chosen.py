@@ -121,6 +121,12 @@ class ChosenSeries:
         found: Positions = positions[is_dropped[positions]]
         return found
 
+    def end_with_kept(self, positions: Positions, last: int) -> NDArray[np.bool_]:
+        """Return which series surely have their newest reading up to `last`, whatever a policy has dropped."""
+        times = self.last_times[positions]
+        is_kept: NDArray[np.bool_] = (self.dropped_before[positions] <= times) & (times <= last)
+        return is_kept & ~self.are_corrected(positions)
+
     def text_refs(self, position: int) -> Sequence[int]:
         """Return the refs of the stored series in which a series' texts are looked up: its own, or its chain's."""
         view = self.corrected.get(position)

@@ -39,7 +39,7 @@ from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.scan import Scan
 from appliance.tsdb.query.series_reader import AGGREGATED_READINGS, SeriesReader
 from appliance.tsdb.query.spec import (
-    HELD_AGGREGATIONS,
+    FROM_PREVIOUS,
     QUERY_CHUNK_READINGS,
     QUERY_CHUNK_TEXTS,
     TEXT_AGGREGATIONS,
@@ -72,7 +72,7 @@ WAITING_RESULTS: Final = 1 << 18
 _SERIES_RESULTS: Final = 32
 """The fixed memory of one series' result arrays, as a number of results of 16 bytes."""
 
-_READING_OUTSIDE: Final = HELD_AGGREGATIONS | {Aggregation.RATE, Aggregation.INCREASE}
+_READING_OUTSIDE: Final = FROM_PREVIOUS | {Aggregation.INCREASE}
 """The aggregations that need readings outside the range, and so read one series at a time."""
 
 SeriesResults = Iterator[tuple[int, Results]]
@@ -196,15 +196,17 @@ def _reads_roll_ups(table: SeriesTable, spec: QuerySpec, *, is_corrected: bool) 
         return False
     if spec.from_history:
         return True
-    has_roll_ups = table.limit.exempt_count > 0
-    return has_roll_ups and bool(spec.from_windows) and (is_corrected or _may_reach_dropped(table, spec))
+    if not (table.limit.exempt_count and (spec.from_windows or spec.from_readings)):
+        return False
+    return is_corrected or _may_reach_dropped(table, spec)
 
 
 def _may_reach_dropped(table: SeriesTable, spec: QuerySpec) -> bool:
+    first = spec.first if FROM_PREVIOUS.isdisjoint(spec.aggregations) else TIME_MIN
     if not _has_glob(spec):
-        return any(series.dropped_before > spec.first for series in table.unsorted(spec.sensor, spec.metric))
+        return any(series.dropped_before > first for series in table.unsorted(spec.sensor, spec.metric))
     candidates = table.rows_with_roll_ups(spec.sensor, spec.metric)
-    return bool((table.stats.array[DROPPED_BEFORE][candidates] > spec.first).any())
+    return bool((table.stats.array[DROPPED_BEFORE][candidates] > first).any())
 
 
 def _related_rows(
@@ -398,10 +400,14 @@ class _Batch:
                     yield position, self._in_order({Aggregation.RAW: columns})
 
     def _aggregates(self, positions: Positions) -> SeriesResults:
-        """Aggregate the series that go on with roll-ups one by one, and the others together."""
+        """Aggregate the series that need their roll-ups one by one, and the others together."""
         is_rolled = np.zeros(len(self._chosen), np.bool_)
-        if self._spec.from_windows:
-            for position in self._chosen.maybe_dropped(positions, self._spec.first).tolist():
+        spec = self._spec
+        if spec.from_windows or spec.from_readings:
+            dropped = self._chosen.maybe_dropped(positions, spec.first)
+            if spec.from_readings == spec.aggregations == (Aggregation.LAST,) and not spec.has_steps:
+                dropped = dropped[~self._chosen.end_with_kept(dropped, spec.last)]
+            for position in dropped.tolist():
                 self._check()
                 sources = self._sources_of(names_of(self._chosen.key(position)))
                 is_rolled[position] = sources is not None and sources.has_roll_ups

@@ -79,8 +79,26 @@ def held_windows(
     pieces: readings before `end`, of which the last one up to `start` holds there. The time of a NaN, and the time from
     `counted_until` on, have no weight.
     """
-    # The newest window, which the next intervals may continue.
+    return joined_windows(_parts_of_windows(pieces, numbering, start, end, counted_until))
+
+
+def joined_windows(parts: Iterator[Held]) -> Iterator[Held]:
+    """Pass consecutive windows through, and merge those that two parts share."""
+    # The newest window, which the next part may continue.
     waiting: Held | None = None
+    for part in parts:
+        with np.errstate(all="ignore"):
+            held = part if waiting is None else _joined(waiting, part)
+        waiting = held.part(slice(-1, None))
+        if len(held.numbers) > 1:
+            yield held.part(slice(-1))
+    if waiting is not None:
+        yield waiting
+
+
+def _parts_of_windows(
+    pieces: Iterator[Columns], numbering: Numbering, start: int, end: int, counted_until: int
+) -> Iterator[Held]:
     for edges, values in _intervals(pieces, start, end):
         first, last = numbering.numbers(np.array([edges[0], edges[-1] - 1])).tolist()
         for low in range(first, last + 1, WINDOWS_AT_ONCE):
@@ -93,12 +111,7 @@ def held_windows(
                 bounds = np.append(bounds, edges[-1])
             with np.errstate(all="ignore"):
                 held = _reduce(numbers[:WINDOWS_AT_ONCE], bounds, edges, values, counted_until)
-                held = held if waiting is None else _joined(waiting, held)
-            waiting = held.part(slice(-1, None))
-            if len(held.numbers) > 1:
-                yield held.part(slice(-1))
-    if waiting is not None:
-        yield waiting
+            yield held
 
 
 def time_mean_steps(pieces: Iterator[Columns], grid: WindowGrid, start: int, end: int) -> Columns | None:

@@ -6,6 +6,7 @@ thread, one at a time.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -31,21 +32,22 @@ from appliance.tsdb.query.aggregate import (
 from appliance.tsdb.query.caveats import DETAIL_SHARE, Caveats, Reason
 from appliance.tsdb.query.gaps.outages import state_outages
 from appliance.tsdb.query.gaps.reporting_intervals import DAYS_BEFORE, ReportingIntervals
-from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, held_windows
-from appliance.tsdb.query.history import History, Sources
+from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, Held, held_windows, joined_windows
+from appliance.tsdb.query.history import History, Part, Sources
 from appliance.tsdb.query.iterator import backwards, mean_distance, read_descending, rechunk
 from appliance.tsdb.query.new_meters import Levelling
-from appliance.tsdb.query.plain_means import SilenceFinder, as_held, has_bursts
+from appliance.tsdb.query.plain_means import PlainMeans, held_by_counts, oldest_weight_ns
+from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.reading import CutWindows, RolledRead
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.silences import cuts_windows, held_in_history, held_through
 from appliance.tsdb.query.spec import (
+    FROM_PREVIOUS,
     HELD_AGGREGATIONS,
     PERCENTILES,
     QUERY_CHUNK_READINGS,
     ROLLED_STATISTICS,
     Aggregation,
-    BurstTotals,
     QuerySpec,
     Report,
     RolledSpan,
@@ -64,6 +66,9 @@ COARSE_STEP_NS_MIN: Final = HOUR_NS
 
 REVERSED_WINDOWS_MAX: Final = 65_536
 """The most windows that a descending query reverses at once."""
+
+_TOTALS: Final = (Aggregation.SUM, Aggregation.COUNT)
+"""No chart draws these. They take no estimate, because an imported roll-up may have no counts."""
 
 Results = Iterator[Result]
 Group = tuple[Aggregation, ...]
@@ -99,7 +104,7 @@ class SeriesQuery:
             self._rolled = self._rolled_read()
             self._from_windows = spec.from_windows
 
-    def _rolled_read(self, *, as_floats: bool = False) -> RolledRead:
+    def _rolled_read(self, *, as_floats: bool = False, is_exact: bool = False) -> RolledRead:
         assert self._sources is not None
         spec = self.spec
         return RolledRead(
@@ -107,7 +112,7 @@ class SeriesQuery:
             self._sources,
             Span(spec.first, spec.last),
             self.grid,
-            cut_windows=CutWindows.AS_CHART if spec.as_chart else CutWindows.MISSING,
+            cut_windows=CutWindows.AS_CHART if spec.as_chart and not is_exact else CutWindows.MISSING,
             as_floats=as_floats,
         )
 
@@ -118,10 +123,38 @@ class SeriesQuery:
         """
         spec = self.spec
         self._report_history()
-        streams = [*self._streams(), *self._rolled_streams()]
+        lost = self._lost_to_readings()
+        streams = [*(_whole(stream, lost) for stream in self._streams()), *self._rolled_streams()]
         if len(streams) == 1:
             return streams[0]
         return _side_by_side([_until(spec.limit, stream) for stream in streams] if spec.limit else streams)
+
+    def _lost_to_readings(self) -> dict[Aggregation, Lost]:
+        """Find what the aggregations lack that roll-ups cannot give. Raises InvalidArgument for a single total."""
+        spec = self.spec
+        if not (self._sources and self._sources.has_roll_ups and spec.from_readings):
+            return {}
+        rolled = self._rolled_read(is_exact=True)
+        found = {}
+        for kind in spec.from_readings:
+            if kind in FROM_PREVIOUS:
+                lost = rolled.lost_with_previous(
+                    spec.first, spec.last, reach_ns=int(kind is Aggregation.RATE)
+                )
+            else:
+                lost = (rolled.lost_to_last if kind is Aggregation.LAST else rolled.lost)(
+                    spec.first, spec.last
+                )
+            if lost and not spec.has_steps:
+                raise self._refusal(kind, lost)
+            found[kind] = lost
+        return found
+
+    def _refusal(self, aggregation: Aggregation, lost: Lost) -> InvalidArgument:
+        view = self.readings.view
+        return InvalidArgument(
+            "start", lost.refusal(f"the {aggregation.name.lower()} of {view.sensor}/{view.metric}")
+        )
 
     def _streams(self) -> list[Results]:
         """Return the readings, or the results of each group of aggregations but those of `_rolled_streams`."""
@@ -163,21 +196,35 @@ class SeriesQuery:
         lasts = tuple(kind for kind in self._from_windows if kind is Aggregation.LAST)
         exact = [kind for kind in self._from_windows if kind not in lasts]
         deviations = tuple(kind for kind in exact if STDDEV_FIGURE in ROLLED_STATISTICS[kind])
-        others = tuple(kind for kind in exact if kind not in deviations)
-        groups = [group for group in (deviations, others, lasts) if group]
+        totals = tuple(kind for kind in exact if kind in _TOTALS and self.spec.as_chart)
+        others = tuple(kind for kind in exact if kind not in (*deviations, *totals))
+        groups = [group for group in (totals, deviations, others, lasts) if group]
 
         def read(group: Group, first: int, last: int, report: Report) -> Results:
             reports = group is groups[0] and self._all_go_on
             caveats = report.caveats if reports else Caveats(first, last, 0)
+            lost = Lost(self.grid)
             if group is not lasts:
                 statistics = {name for kind in group for name in ROLLED_STATISTICS[kind]}
-                pieces = rolled.between(first, last, statistics, caveats)
+                source = self._rolled_read(is_exact=True) if group is totals else rolled
+                pieces = source.between(first, last, statistics, caveats, lost)
             elif self._kind.meter or not rolled.has_parts:
                 pieces = rolled.between(first, last, {"max"}, caveats, yields_to_finer=True)
             else:
                 as_floats = self._rolled_read(as_floats=True)
                 pieces = as_floats.between(first, last, {"mean"}, caveats, yields_to_finer=True)
-            return Aggregator(group, self.grid, label=self.spec.start).run_summarized(pieces)
+            aggregator = Aggregator(group, self.grid, label=self.spec.start)
+            results = _whole(aggregator.run_summarized(pieces), dict.fromkeys(group, lost))
+            # A chart shows its other figures, and leaves this one empty.
+            if self.spec.has_steps or not self.spec.uses_roll_ups:
+                yield from results
+                return
+            total = next(results, {})
+            for kind in group if lost else ():
+                if kind not in total or not len(total[kind].times):
+                    raise self._refusal(kind, lost)
+            if total:
+                yield total
 
         first, last = rolled.bounds()
         first, last = max(first, self.spec.first), min(last, self.spec.last)
@@ -213,15 +260,10 @@ class SeriesQuery:
             if aggregation not in held and self._has_own_readings(aggregation)
         ]
         together = tuple(aggregation for aggregation in wanted if aggregation not in (*held, *apart))
-        if HELD_AGGREGATIONS.issubset(held) and self._is_chart_of_bursts:
+        if HELD_AGGREGATIONS.issubset(held) and self.spec.as_chart and self._kind.is_signal:
             # An integral takes any series for a power, which holds after a burst.
             apart, held = [*held, *apart], ()
         return [group for group in (together, held, *((aggregation,) for aggregation in apart)) if group]
-
-    @cached_property
-    def _is_chart_of_bursts(self) -> bool:
-        spec = self.spec
-        return spec.as_chart and self._kind.is_signal and has_bursts(self.readings, spec.first, spec.last)
 
     def _ascending(self, group: Group, first: int, last: int, report: Report) -> Results:
         if group == (Aggregation.TIME_MEAN,) and Aggregation.INTEGRAL in self.spec.aggregations:
@@ -411,50 +453,14 @@ class SeriesQuery:
         """Yield INTEGRAL and TIME_MEAN for each window, and add their area and hours to the report."""
         spec = self.spec
         until = min(self._held_until, spec.now or last)
-        is_power = self._kind.is_power or Aggregation.INTEGRAL in aggregations
-        is_signal = self._kind.is_signal and not is_power
-        # An integral is a total, to which each window must add its own time.
-        moves_cut_windows = spec.as_chart and Aggregation.INTEGRAL not in aggregations
-        for part, low, high in self._history.spans(first, last) if moves_cut_windows else ():
-            if part and cuts_windows(self.grid, part, low, high):
-                report.caveats.add_span(Reason.ESTIMATED, low, high + 1)
-        if is_signal and self._is_chart_of_bursts:
-            pieces = self._plain_means(first, last, until, report)
-        elif spec.as_chart:
-            pieces = held_in_history(
-                self._history,
-                first,
-                last,
-                until,
-                report.caveats,
-                is_power=is_power,
-                is_state=self._kind.is_state,
-                is_signal=is_signal,
-                grid=self.grid,
-                moves_cut_windows=moves_cut_windows,
-            )
-            for part in self._history.parts if Aggregation.INTEGRAL in aggregations else ():
-                # A mean stands for its whole window, although the sensor may have been silent for some of it.
-                report.caveats.add_span(Reason.ESTIMATED, part.start, part.end)
-        else:
-            pieces = held_through(
-                self.readings,
-                first,
-                last,
-                until,
-                report.caveats,
-                is_power=is_power and not self._kind.is_state,
-                grid=self.grid,
-            )
         numbering = Numbering(self.grid, first, last)
-        end = min(last + 1, TIME_MAX)
-        for held in held_windows(
-            self._reporting(pieces, until, report),
-            numbering,
-            start=first,
-            end=end,
-            counted_until=self._held_until,
-        ):
+        spans = self._history.spans(first, last) if spec.as_chart else [(None, first, last)]
+        parts = (
+            held
+            for part, low, high in spans
+            for held in self._held_in_span(aggregations, numbering, part, low, high, until, report)
+        )
+        for held in joined_windows(parts):
             self.readings.check()
             integrals = held.integrals()
             report.area += sum(integrals.tolist())
@@ -469,27 +475,78 @@ class SeriesQuery:
                 for aggregation in aggregations
             }
 
-    def _plain_means(self, first: int, last: int, until: int, report: Report) -> Iterator[Columns]:
-        """Yield each window's plain mean as a value that holds through it. Report the range's, and its silences."""
-        readings = self.readings
-        if self._history.parts:
-            pieces = self._rolled_read().between(first, last, {"mean"}, Caveats(first, last, 0))
+    def _held_in_span(
+        self,
+        aggregations: Group,
+        numbering: Numbering,
+        part: Part | None,
+        first: int,
+        last: int,
+        until: int,
+        report: Report,
+    ) -> Iterator[Held]:
+        """Yield the windows of a span in which the values come from one source: a roll-up's part, or the readings."""
+        spec, kind = self.spec, self._kind
+        # An integral is a total, to which each window must add its own time.
+        is_total = Aggregation.INTEGRAL in aggregations
+        is_power = kind.is_power or is_total
+        plain = None
+        if spec.as_chart:
+            # A mean stands for its whole window, although the sensor may have been silent for some of it.
+            if part and (is_total or cuts_windows(self.grid, part, first, last)):
+                report.caveats.add_span(Reason.ESTIMATED, first, last + 1)
+            if kind.is_signal and not is_power:
+                plain = PlainMeans(self.readings, self.grid, numbering, first, last, until)
+            pieces = held_in_history(
+                self._history,
+                part,
+                first,
+                last,
+                until,
+                report.caveats,
+                is_power=is_power,
+                is_state=kind.is_state,
+                plain=plain,
+                grid=self.grid,
+                moves_cut_windows=not is_total,
+            )
         else:
-            use = stand_ins.in_one_window(self.grid, first)
-            pieces = readings.checked(readings.evenly(readings.summarized(first, last, use)))
-        silences = SilenceFinder(self._history, first, last, until, report.caveats)
-        aggregator = Aggregator((Aggregation.MEAN, Aggregation.COUNT), self.grid)
-        bursts = report.bursts = BurstTotals()
-        if silences.has_earlier:
-            # The windows before the range's first burst get a result too.
-            yield Columns(np.array([first]), np.full(1, np.nan))
-        for result in aggregator.run_summarized(silences.watching(pieces)):
-            means, counts = result[Aggregation.MEAN], result[Aggregation.COUNT]
-            with np.errstate(all="ignore"):
-                bursts.total += float(np.sum(means.values * counts.values))
-            bursts.reading_count += int(counts.values.sum())
-            yield as_held(means, self.grid, first, last)
-        report.opening = silences.opening
+            pieces = held_through(
+                self.readings,
+                first,
+                last,
+                until,
+                report.caveats,
+                is_power=is_power and not kind.is_state,
+                grid=self.grid,
+            )
+        windows = held_windows(
+            self._reporting(pieces, until, report),
+            numbering,
+            start=first,
+            end=min(last + 1, TIME_MAX),
+            counted_until=self._held_until,
+        )
+        if part and plain and self._weight_in_bursts_ns:
+            # The weighted means would be those of the bursts' last samples. Only their silences are of use.
+            deque(windows, 0)
+            report.has_bursts = True
+            yield from self._rolled_bursts(numbering, first, last, self._weight_in_bursts_ns)
+            return
+        yield from map(plain.applied, windows) if plain else windows
+        if plain:
+            report.has_bursts |= plain.has_bursts
+            if plain.begins_in_pause and first == spec.first:
+                report.opening = math.nan
+
+    @cached_property
+    def _weight_in_bursts_ns(self) -> float | None:
+        return oldest_weight_ns(self.readings)
+
+    def _rolled_bursts(self, numbering: Numbering, first: int, last: int, weight_ns: float) -> Iterator[Held]:
+        pieces = self._rolled_read().between(first, last, {"mean"}, Caveats(first, last, 0))
+        for result in Aggregator((Aggregation.MEAN, Aggregation.COUNT), self.grid).run_summarized(pieces):
+            yield held_by_counts(result[Aggregation.MEAN], result[Aggregation.COUNT], numbering, weight_ns)
 
     def _reporting(self, pieces: Iterator[Columns], until: int, report: Report) -> Iterator[Columns]:
         """Pass the pieces through.
@@ -503,6 +560,22 @@ class SeriesQuery:
         if self.spec.wants_silence_limits:
             for time in self.readings.last_before(self.spec.last + 1, 1).times.tolist():
                 report.silence_limits = ReportingIntervals(self.readings, min(time, until)).on(time // DAY_NS)
+
+
+def _whole(results: Results, lost: dict[Aggregation, Lost]) -> Results:
+    """Pass the results through, without the windows that need readings which are lost to their aggregation."""
+    for result in results:
+        for kind in result.keys() & lost.keys():
+            if not (own := lost[kind]):
+                continue
+            times, values = result[kind].times, result[kind].values
+            is_whole = ~own.touches(times)
+            if kind is Aggregation.MIN:
+                is_whole |= values <= own.least
+            elif kind is Aggregation.MAX:
+                is_whole |= values >= own.greatest
+            result[kind] = Columns(times[is_whole], values[is_whole])
+        yield result
 
 
 def _ends_of_runs(piece: Columns) -> Columns:

@@ -1,215 +1,397 @@
-"""Gives charts the plain mean of a measurement that is sampled faster than twice a second.
+"""Gives a window the plain mean of its readings if bursts fill most of its time.
 
-Weights by time would give a burst's last sample the whole pause after it. A stream without pauses has the same mean
-either way, so it is left to the weights, which also bridge a change of its rate. Any thread, one at a time.
+Weights by time would give a burst's last sample the whole pause after it. A stream without pauses is left to the
+weights, and so are slow readings, which a few bursts would drown in a plain mean.
+
+Invariant: the choice depends on the readings in and next to the window, not on the range of the query. Any thread, one
+at a time.
 """
 
 from __future__ import annotations
 
-import math
-from collections import deque
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from appliance.times.nanoseconds import HOUR_NS, TIME_MAX
-from appliance.tsdb.encoding.columns import Columns
-from appliance.tsdb.format.summaries import Lengths, Mask
-from appliance.tsdb.query.caveats import Caveats, Reason
-from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, INSTANT_NS, ends_burst
-from appliance.tsdb.query.gaps.intervals import STREAM_NS, TICK_NS
-from appliance.tsdb.query.gaps.reporting_intervals import ReportingIntervals
-from appliance.tsdb.query.held import intervals_ns
-from appliance.tsdb.query.history import History, reading_count
-from appliance.tsdb.query.iterator import overlapping
-from appliance.tsdb.query.pieces import Indexes
+from appliance.times.nanoseconds import HOUR_NS, TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.columns import Columns, Times, concatenate
+from appliance.tsdb.format.summaries import Integers, Lengths, Mask, Summaries
+from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, ends_burst
+from appliance.tsdb.query.gaps.intervals import OUTAGE_FACTOR, STREAM_NS
+from appliance.tsdb.query.held import Floats, Held
+from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.silences import held_in_history
-from appliance.tsdb.query.summaries import stand_ins
-from appliance.tsdb.query.summaries.reading import Summarized
+from appliance.tsdb.query.summaries.reading import Summarized, Use
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
-PROBES: Final = (0.10488, 0.29496, 0.50991, 0.70711, 0.89443)
-"""The shares of a range at which its rate is looked up. Each decodes a block.
+TIMED_RUNS: Final = 5
+"""So many short runs in a row show a timer. Fewer have equal periods by chance too often."""
 
-They are uneven, because even steps through a round range may all meet the same phase of a sensor's timer.
-"""
-
-PROBED_READINGS: Final = 2 * BURST_INTERVALS + 1
-"""So many readings hold BURST_INTERVALS of one burst, wherever they begin."""
-
-TIMED_READINGS: Final = 6 * BURST_INTERVALS
-"""So many readings hold four whole runs that are too short to count as bursts by themselves."""
+TIMED_READINGS: Final = (TIMED_RUNS + 1) * BURST_INTERVALS
+"""So many readings hold TIMED_RUNS whole runs that are too short to count as bursts by themselves."""
 
 TIMER_JITTER: Final = 0.1
-"""The share by which a timer's periods, and the lengths of its bursts, may differ from their median."""
+"""The share by which a timer's consecutive periods, and the lengths of its bursts, may differ."""
 
-STREAM_SHARE: Final = 0.98
-"""A stream has at least this share of the readings that its rate would give."""
+JUDGED_READINGS: Final = 512
+"""The fewest readings of a row with long intervals that is judged as a whole. Its ends tell too little of fewer."""
+
+_SLOW_CLOSING_NS: Final = BURST_INTERVALS * STREAM_NS
 
 
-def has_bursts(readings: SeriesReader, first: int, last: int) -> bool:
-    """Return whether a series is sampled faster than twice a second throughout first..last, and pauses.
+class _Items(NamedTuple):
+    """Readings and rows of summaries, in order of time."""
 
-    The oldest hour of readings answers for a range before them, as after retention.
+    begins: Times
+    ends: Times
+    counts: Integers
+    sums: Floats
+
+
+class _Closings(NamedTuple):
+    """Consecutive items: their last times, their numbers of readings, and where their last BURST_INTERVALS begin."""
+
+    ends: Times
+    sizes: Integers
+    reaches: Times
+
+    @classmethod
+    def of_readings(cls, times: Times) -> _Closings:
+        return cls(times, np.ones(len(times), np.int64), times.copy())
+
+
+class _Windows(NamedTuple):
+    """Statistics of some windows, or of parts of them."""
+
+    numbers: NDArray[np.uint64]
+    counts: Integers
+    sums: Floats
+    leads_ns: Floats
+    """The time of quick readings and of the pauses after bursts, less that of slow readings."""
+
+    longest_ns: Lengths
+    follows_pause: Mask
+    """Whether the empty windows before it lie in a pause after a burst."""
+
+    @property
+    def are_plain(self) -> Mask:
+        has_pause = (self.longest_ns >= STREAM_NS) | (
+            self.longest_ns * self.counts.astype(np.float64) > OUTAGE_FACTOR * self.leads_ns
+        )
+        are_plain: Mask = (self.leads_ns > 0) & has_pause
+        return are_plain
+
+
+class PlainMeans:
+    """Follows a read of first..last, and replaces the weighted means of the windows that bursts fill.
+
+    numbering: the windows of `grid`. until: the end of the interval after the series' last reading.
     """
-    view = readings.view
-    if last < view.first_time:
-        last = view.first_time + HOUR_NS
-    first, last = (min(max(time, view.first_time), view.last_time) for time in (first, last))
-    # The query reads the range's start anyway, so a stream costs no further block.
-    if (interval_ns := _fast_run(readings, first)) and _is_stream(readings, first, last, interval_ns):
-        return False
-    return all(_fast_run(readings, first + int((last - first) * share)) for share in PROBES)
+
+    def __init__(
+        self,
+        readings: SeriesReader,
+        grid: WindowGrid,
+        numbering: Numbering,
+        first: int,
+        last: int,
+        until: int,
+    ) -> None:
+        self._readings = readings
+        self._grid = grid
+        self._numbering = numbering
+        self._first, self._last, self._until = first, last, until
+        self._parts: list[_Windows] = []
+        self._recent = _Closings.of_readings(np.empty(0, np.int64))
+        self.has_bursts = False
+        """Whether some window so far has got its plain mean."""
+
+        self.begins_in_pause = False
+
+    def watching(self, before: Columns, pieces: Iterator[Summarized]) -> Iterator[Summarized]:
+        """Pass the range's pieces through. before: more than BURST_INTERVALS readings before it, or all."""
+        self._recent = _Closings.of_readings(before.times)
+        for piece in pieces:
+            self._note(piece)
+            yield piece
+        if len(self._recent.ends):
+            following = self._readings.first_from(self._last + 1, 1).times.tolist()
+            if (end := following[0] if following else self._until) > self._recent.ends.item(-1):
+                self._note(Summarized(Columns(np.array([end]), np.full(1, np.nan))))
+
+    def applied(self, held: Held) -> Held:
+        """Return the next windows of the read, with the plain mean for those that bursts fill."""
+        if not self._parts:
+            return held
+        known = _merged(self._parts)
+        done_count = known.numbers.searchsorted(held.numbers[-1], "right")
+        self._parts = [_Windows._make(column[done_count:] for column in known)]
+        is_plain = known.are_plain
+        if not (is_plain.any() or known.follows_pause.any()):
+            return held
+        at = np.minimum(known.numbers.searchsorted(held.numbers), len(known.numbers) - 1)
+        is_own = known.numbers[at] == held.numbers
+        is_paused = known.follows_pause[at] & (known.numbers[at] > held.numbers)
+        is_replaced = np.where(is_own, is_plain[at], is_paused)
+        self.has_bursts |= bool(is_replaced.any())
+        with np.errstate(all="ignore"):
+            means = np.where(is_own, known.sums[at] / known.counts[at], np.nan)
+            durations_ns = np.where(is_replaced & np.isnan(means), 0, held.durations_ns)
+            areas = np.where(durations_ns > 0, means * durations_ns, 0)
+        return held._replace(
+            areas=np.where(is_replaced, areas, held.areas),
+            durations_ns=durations_ns,
+            least=np.where(is_replaced, means, held.least),
+            greatest=np.where(is_replaced, means, held.greatest),
+        )
+
+    @property
+    def weight_ns(self) -> float | None:
+        """The time for which a reading counts, or None unless bursts fill a read whose means were not `applied`."""
+        if not self._parts or not (known := _merged(self._parts)).are_plain.all():
+            return None
+        return float(known.leads_ns.sum() / max(known.counts.sum(), 1))
+
+    def _note(self, piece: Summarized) -> None:
+        """Add each item of a piece, and the interval before it, to their windows."""
+        items, at_rows = _items_of(piece)
+        if not len(items.begins):
+            return
+        newest = self._recent.ends[-1:]
+        previous = np.append(newest if len(newest) else items.begins[:1], items.ends[:-1])
+        intervals_ns = (items.begins - previous).view(np.uint64)
+        signs = self._signs(piece, items, at_rows, intervals_ns)
+        leads_ns, longest_ns = intervals_ns * signs, intervals_ns.copy()
+
+        # The interval before a window's first item may begin in an earlier window. Each gets its own part.
+        numbering = self._numbering
+        _, firsts = self._grid.split(np.minimum(items.begins, self._last))
+        lows = previous[firsts].clip(self._first, self._last)
+        highs = np.minimum(items.begins[firsts], self._last)
+        earlier, numbers = numbering.numbers(lows), numbering.numbers(highs)
+        crosses = earlier < numbers
+        entered = np.where(crosses, numbering.starts(numbers), lows)
+        left = np.where(crosses, numbering.starts(np.minimum(earlier + np.uint64(1), numbers)), lows)
+        leads_ns[firsts] = (highs - entered).view(np.uint64) * signs[firsts]
+        is_pause = (signs[firsts] > 0) & (intervals_ns[firsts] >= STREAM_NS)
+        self.begins_in_pause |= bool(is_pause[0] and previous[0] < self._first < items.begins[0])
+        if rows := piece.rows:
+            leads_ns[at_rows] += (rows.lengths_ns - rows.pause_ns) * np.where(_are_sampled(rows), 1.0, -1.0)
+            longest_ns[at_rows] = np.maximum(longest_ns[at_rows], rows.longest_ns)
+        nothing = np.zeros(len(firsts), np.int64)
+        self._parts += [
+            _Windows(
+                earlier,
+                nothing,
+                nothing.view(np.float64),
+                (left - lows).view(np.uint64) * signs[firsts],
+                intervals_ns[firsts],
+                nothing > 0,
+            ),
+            _Windows(
+                numbers,
+                np.add.reduceat(items.counts, firsts),
+                _sums(items.sums, firsts),
+                np.add.reduceat(leads_ns, firsts),
+                np.maximum.reduceat(longest_ns, firsts),
+                is_pause & crosses,
+            ),
+        ]
+        if len(self._parts) > 64:
+            self._parts = [_merged(self._parts)]
+
+    def _signs(self, piece: Summarized, items: _Items, at_rows: Integers, intervals_ns: Lengths) -> Floats:
+        """Judge the interval before each item: 1 in or after a burst, -1 after a slow reading, 0 without weight."""
+        own = _Closings.of_readings(items.ends)
+        if rows := piece.rows:
+            own.sizes[at_rows] = rows.valid_count + rows.nan_count
+            own.reaches[at_rows] = rows.end - _closings_ns(rows).view(np.int64)
+        count = len(self._recent.ends)
+        known = _Closings._make(map(np.concatenate, zip(self._recent, own, strict=True)))
+        self._recent = _Closings._make(column[-BURST_INTERVALS - 1 :] for column in known)
+
+        is_long = intervals_ns >= STREAM_NS
+        signs = np.where(is_long, -1.0, 1.0)
+        is_quick = np.diff(known.ends).view(np.uint64) < STREAM_NS
+        # Fast path: most sensors of a house are slow throughout, and a stream has no long interval.
+        if not (is_long.any() and (is_quick.any() or known.sizes.max() > 1)):
+            return signs
+        long = np.flatnonzero(is_long)
+        after = long + count - 1
+        signs[long] = self._after_closings(known, after, intervals_ns[long])
+        if (is_short_run := (signs[long] < 0) & (after > 0) & is_quick[after - 1]).any():
+            is_timed = np.isin(
+                known.ends[after[is_short_run]], _timed_ends(self._with_neighbours(piece, items))
+            )
+            signs[long[is_short_run][is_timed]] = 1
+        return signs
+
+    def _after_closings(self, known: _Closings, after: Integers, pauses_ns: Lengths) -> Integers:
+        """Judge the pauses after some items by the length of the BURST_INTERVALS before each."""
+        positions = known.sizes.cumsum()
+        targets = positions[after] - BURST_INTERVALS
+        since = positions.searchsorted(targets)
+        # These intervals begin within the item `since`. If that is a row, its times are unknown.
+        latest, earliest = known.ends[since], known.reaches[since]
+        earliest = np.where(positions[since] == targets, latest, earliest)
+        latest = np.where(known.sizes[since] >= JUDGED_READINGS, earliest, latest)
+        ends = known.ends[after]
+        signs, others = (
+            _of_pauses(pauses_ns, (ends - begins).view(np.uint64)) for begins in (earliest, latest)
+        )
+        signs[targets < 1] = others[targets < 1] = -1
+        for index in np.flatnonzero(signs != others).tolist():
+            times = self._readings.last_before(ends.item(index) + 1, BURST_INTERVALS + 1).times
+            signs[index] = _of_pauses(pauses_ns[index : index + 1], (times[-1:] - times[0]).view(np.uint64))[
+                0
+            ]
+        return signs
+
+    def _with_neighbours(self, piece: Summarized, items: _Items) -> Columns:
+        """Return the readings of a piece, and those before and after it that may show a timer."""
+        readings, begin, end = self._readings, items.begins.item(0), items.ends.item(-1)
+        before = readings.last_before(begin, TIMED_READINGS)
+        # The item that closes the range is no reading of the piece.
+        if begin > self._last:
+            return concatenate([before, readings.first_from(begin, TIMED_READINGS)])
+        return concatenate([before, piece.readings, readings.first_from(end + 1, TIMED_READINGS)])
 
 
-def _is_stream(readings: SeriesReader, first: int, last: int, interval_ns: float) -> bool:
-    """Return whether readings at this interval fill first..last, judged by its first and last full hour."""
-    view = readings.view
-    # A series that has never paused needs no read. Its count is too high after a drop or an overwrite.
-    unfilled_ns = view.last_time - view.first_time - view.reading_count * interval_ns
-    if abs(unfilled_ns) <= (1 - STREAM_SHARE) * (last - first):
-        return True
-    # Full hours cut no summary.
-    for hour in {first // HOUR_NS + 2, max(last // HOUR_NS, first // HOUR_NS + 2)}:
-        end = min(hour * HOUR_NS, view.last_time)
-        begin = max(end - HOUR_NS, view.first_time)
-        if reading_count(readings, begin, end - 1) * interval_ns < STREAM_SHARE * (end - begin):
-            return False
-    return True
+def oldest_weight_ns(readings: SeriesReader) -> float | None:
+    """Return the time for which a reading counts in a series' oldest kept hour, or None unless bursts fill that.
 
-
-def _fast_run(readings: SeriesReader, time: int) -> float | None:
-    """Return the usual interval of the readings from a time on, or None if they are slow or have heartbeats.
-
-    A few quick ones are not enough: a sensor that reports only changes repeats a message, or follows a dimmer.
+    It answers for the roll-ups, which cannot tell bursts.
     """
-    times = _probe(readings, time, PROBED_READINGS).times
-    lengths_ns = (times[BURST_INTERVALS:] - times[:-BURST_INTERVALS]).view(np.uint64)
-    intervals = np.diff(times).view(np.uint64)
-    if not (lengths_ns < BURST_INTERVALS * STREAM_NS).any():
-        is_mostly_quick = _is_usual(intervals < STREAM_NS)
-        if is_mostly_quick and _are_timed_bursts(_probe(readings, time, TIMED_READINGS)):
-            return float(np.median(intervals))
+    times = readings.first_from(TIME_MIN, TIMED_READINGS).times
+    if not (is_quick := np.diff(times).view(np.uint64) < STREAM_NS).any():
         return None
-    # Two pauses in a row show heartbeats, which a plain mean would drown. Weights fit if such pauses end a burst.
-    is_pause = (intervals >= STREAM_NS) & ends_burst(intervals, lengths_ns.min(keepdims=True))
-    if (is_pause[:-1] & is_pause[1:]).any():
-        return None
-    return float(np.median(intervals))
+    first, grid = times.item(0), WindowGrid()
+    # The end of a full hour cuts no summary. Rare bursts are read beyond it, up to the end of one.
+    burst_end = int(times[:-1][~is_quick].max(initial=first))
+    last = min(max((first // HOUR_NS + 2) * HOUR_NS - 1, burst_end), TIME_MAX - 1)
+    means = PlainMeans(readings, grid, Numbering(grid, first, last), first, last, readings.view.last_time)
+    for _ in means.watching(Columns(times[:0], times[:0]), readings.summarized(first, last, Use(can_judge))):
+        readings.check()
+    return means.weight_ns
 
 
-def _probe(readings: SeriesReader, time: int, count: int) -> Columns:
-    """Return `count` readings from a time on, or the series' last ones if fewer follow."""
-    found = readings.first_from(time, count)
-    return found if len(found.times) == count else readings.last_before(TIME_MAX + 1, count)
+def held_by_counts(means: Columns, counts: Columns, numbering: Numbering, weight_ns: float) -> Held:
+    """Return windows with these plain means, in which each reading counts for `weight_ns`."""
+    durations_ns = counts.values * weight_ns
+    with np.errstate(all="ignore"):
+        areas = means.values * durations_ns
+    times, values = means.times, means.values
+    return Held(numbering.numbers(times), times.copy(), times, areas, durations_ns, values, values.copy())
 
 
-def _are_timed_bursts(readings: Columns) -> bool:
-    """Return whether short runs of quick readings are samples: a timer starts and ends them, and they oscillate.
+def can_judge(rows: Summaries) -> Mask:
+    """Return of which rows it is clear whether bursts fill them. The others must be decoded."""
+    means_ns = _mean_intervals_ns(rows)
+    # Short bursts by a timer put one of the longest intervals among the first, and halve the mean interval at least.
+    has_period = rows.opening_ns >= (1 - TIMER_JITTER) * rows.longest_ns
+    has_runs = rows.opening_ns > (2 - TIMER_JITTER) * means_ns
+    may_be_timed = has_period & has_runs & (_closings_ns(rows) >= _SLOW_CLOSING_NS)
+    # Far slower than its bursts, a row has slow readings between them, or pauses that kept their weight.
+    is_mixed = (rows.pause_ns > 0) & (means_ns >= BURST_INTERVALS * _paces_ns(rows)) & (means_ns < STREAM_NS)
+    is_large = rows.valid_count + rows.nan_count >= JUDGED_READINGS
+    can: Mask = (rows.longest_ns < STREAM_NS) | (is_large & ~may_be_timed & ~is_mixed)
+    return can
+
+
+def _of_pauses(pauses_ns: Lengths, closings_ns: Lengths) -> Integers:
+    return np.where(ends_burst(pauses_ns, closings_ns), 0, np.where(closings_ns < _SLOW_CLOSING_NS, 1, -1))
+
+
+def _items_of(piece: Summarized) -> tuple[_Items, Integers]:
+    """Merge the readings and the rows of a piece. Return them with the index of each row."""
+    times, values = piece.readings.times, piece.readings.values.astype(np.float64, copy=False)
+    is_valid = ~np.isnan(values)
+    items = _Items(times, times, is_valid.astype(np.int64), np.where(is_valid, values, 0))
+    if (rows := piece.rows) is None:
+        return items, np.empty(0, np.int64)
+    at = times.searchsorted(rows.begin)
+    of_rows = rows.begin, rows.end, rows.valid_count, rows.float_sum
+    merged = _Items._make(np.insert(own, at, other) for own, other in zip(items, of_rows, strict=True))
+    return merged, at + np.arange(len(at))
+
+
+def _closings_ns(rows: Summaries) -> Lengths:
+    """Return the length of each row's last BURST_INTERVALS. Format 1 has an estimate, or else an upper bound."""
+    if not (is_old := rows.lacks_deviations).any():
+        return rows.closing_ns
+    estimates_ns = (BURST_INTERVALS * _mean_intervals_ns(rows)).astype(np.uint64)
+    is_large = rows.valid_count + rows.nan_count >= JUDGED_READINGS
+    return np.where(is_old, np.where(is_large, estimates_ns, rows.lengths_ns), rows.closing_ns)
+
+
+def _paces_ns(rows: Summaries) -> Floats:
+    """Return the usual interval at the quicker end of each large row."""
+    closings_ns = _closings_ns(rows) / BURST_INTERVALS
+    return np.where(rows.lacks_deviations, closings_ns, np.minimum(closings_ns, rows.opening_ns))
+
+
+def _mean_intervals_ns(rows: Summaries) -> Floats:
+    """Return each row's mean interval, without the pauses that have no weight."""
+    means: Floats = (rows.lengths_ns - rows.pause_ns) / np.maximum(rows.valid_count + rows.nan_count - 1, 1)
+    return means
+
+
+def _are_sampled(rows: Summaries) -> Mask:
+    """Return which rows bursts or a stream fill, judged by their mean interval and the intervals at their ends."""
+    # Where pauses have no weight, a long mean interval shows slow readings between the bursts.
+    has_quick_end = (rows.pause_ns == 0) & (_paces_ns(rows) < STREAM_NS)
+    are_sampled: Mask = has_quick_end | (_mean_intervals_ns(rows) < STREAM_NS)
+    return are_sampled
+
+
+def _timed_ends(readings: Columns) -> Times:
+    """Return the last times of the short runs that are samples: a timer starts and ends them, and they oscillate.
 
     A timer may also switch a lamp. But its ramp, a pulse and a repeated message go in one direction only.
     """
-    starts = np.flatnonzero(np.diff(readings.times).view(np.uint64) >= STREAM_NS) + 1
-    runs = np.split(readings.values, starts)[1:-1]
-    # Fewer periods than three are often equal by chance.
-    if len(runs) < 3:
-        return False
-    periods_ns = np.diff(readings.times[starts]).view(np.uint64)
-    oscillates = np.array([(run[1:] > run[:-1]).any() and (run[1:] < run[:-1]).any() for run in runs])
-    return _is_usual(_is_near_median(periods_ns) & _is_near_median(np.diff(starts)) & oscillates)
+    times, values = readings.times, readings.values
+    is_quick = np.append(np.diff(times).view(np.uint64) < STREAM_NS, False)
+    lasts = np.flatnonzero(~is_quick)
+    if len(lasts) < TIMED_RUNS:
+        return times[:0]
+    firsts = np.append(0, lasts[:-1] + 1)
+    rises, falls = (
+        np.logical_or.reduceat(np.append(moves, False) & is_quick, firsts)
+        for moves in (values[1:] > values[:-1], values[1:] < values[:-1])
+    )
+    are_alike = _are_near(lasts - firsts + 1.0) & (rises & falls)[:-1] & (rises & falls)[1:]
+    # For each three runs in a row, and then for each TIMED_RUNS, whether a timer has made them.
+    are_steady = are_alike[:-1] & are_alike[1:] & _are_near(np.diff(times[firsts]).astype(np.float64))
+    are_timed = np.convolve(are_steady, np.ones(TIMED_RUNS - 2), "valid") == TIMED_RUNS - 2
+    ends: Times = times[lasts[np.convolve(are_timed, np.ones(TIMED_RUNS)) > 0]]
+    return ends
 
 
-def _is_near_median(numbers: Lengths | Indexes) -> Mask:
-    median = np.median(numbers)
-    is_near: Mask = np.abs(numbers - median) <= TIMER_JITTER * median
-    return is_near
+def _are_near(numbers: Floats) -> Mask:
+    """Return whether each number is near the one before it."""
+    are_near: Mask = np.abs(np.diff(numbers)) <= TIMER_JITTER * numbers[1:]
+    return are_near
 
 
-def _is_usual(is_true: Mask) -> bool:
-    return 2 * int(np.count_nonzero(is_true)) > len(is_true)
+def _sums(values: Floats, firsts: Integers) -> Floats:
+    with np.errstate(all="ignore"):
+        return np.add.reduceat(values, firsts)
 
 
-def as_held(means: Columns, grid: WindowGrid, first: int, last: int) -> Columns:
-    """Turn the means of windows in first..last into readings that hold from each window's start to its end."""
-    if not grid.has_steps:
-        return Columns(np.array([first]), means.values)
-    numbering = Numbering(grid, first, last)
-    begins = np.maximum(means.times, first)
-    following = numbering.numbers(begins) + np.uint64(1)
-    times = np.column_stack((begins, numbering.starts(following))).ravel()
-    values = np.column_stack((means.values, np.full(len(begins), np.nan))).ravel()
-    # The range ends the last window.
-    count = len(times) - int(following[-1] == numbering.count)
-    return Columns(times[:count], values[:count])
-
-
-class SilenceFinder:
-    """Adds a caveat for each outage of first..last, while another pass reads the range.
-
-    until: the end of the interval after the series' last reading.
-    """
-
-    def __init__(self, history: History, first: int, last: int, until: int, caveats: Caveats) -> None:
-        self._history = history
-        self._readings = history.readings
-        self._first, self._last, self._until = first, last, until
-        self._caveats = caveats
-        self._lines = ReportingIntervals(self._readings, until)
-        self._newest = self._readings.last_before(first, 1)
-        self.has_earlier = len(self._newest.times) > 0
-        is_in_burst = self.has_earlier and first - self._newest.times.item() < STREAM_NS
-        self.opening = float(self._newest.values.item()) if is_in_burst else math.nan
-        """The value that holds at `first`."""
-
-    def watching(self, pieces: Iterator[Summarized]) -> Iterator[Summarized]:
-        """Pass the range's pieces through."""
-        history, first, last = self._history, self._first, self._last
-        rolled_until = max((part.end for part in history.parts if part.start <= last), default=first)
-        if rolled_until > first:
-            # The intervals between a roll-up's windows have their own limits.
-            held = held_in_history(
-                history,
-                first,
-                min(rolled_until - 1, last),
-                self._until,
-                self._caveats,
-                is_power=False,
-                is_state=False,
-                is_signal=True,
-                grid=WindowGrid(),
-                moves_cut_windows=False,
-            )
-            deque(held, 0)
-        for piece in pieces:
-            self._note(piece, rolled_until if rolled_until > first else None)
-            yield piece
-        if len(self._newest.times) and rolled_until <= last:
-            following = self._readings.first_from(last + 1, 1).times.tolist()
-            end = max(following[0] if following else self._until, self._newest.times.item())
-            self._note(Summarized(Columns(np.array([end]), self._newest.values)), None)
-
-    def _note(self, piece: Summarized, since: int | None) -> None:
-        """Examine the intervals up to the end of a piece. since: earlier ones are ignored."""
-        ends = stand_ins.ends(piece)
-        times, values = np.append(self._newest.times, ends.times), np.append(self._newest.values, ends.values)
-        self._newest = Columns(times[-1:], values[-1:])
-        is_long = intervals_ns(times) > TICK_NS
-        if since is not None:
-            is_long &= times[:-1] >= since
-        if not is_long.any():
-            return
-        is_pause = is_long.copy()
-        found = []
-        if rows := piece.rows:
-            # A row is no pause, but may hold one.
-            is_pause &= ~np.isin(times[:-1], rows.begin[rows.begin < rows.end])
-            doubtful = rows.part(~self._lines.have_no_outage(rows))
-            for begin, end in zip(doubtful.begin.tolist(), doubtful.end.tolist(), strict=True):
-                for edges, held in overlapping(self._readings.between(begin, end)):
-                    found += [edges[at : at + 2] for at in self._lines.outages_among(edges, held[:-1])]
-        outages = self._lines.outages_among(times, np.where(is_pause, values[:-1], np.nan))
-        if found := found + [times[at : at + 2] for at in outages]:
-            begins, stops = np.sort(np.array(found), axis=0).T
-            self._caveats.add_within(Reason.SILENCE, begins + INSTANT_NS, stops, self._first, self._last)
+def _merged(parts: list[_Windows]) -> _Windows:
+    """Join the parts of each window, in order of the windows."""
+    joined = _Windows._make(map(np.concatenate, zip(*parts, strict=True)))
+    if not len(joined.numbers):
+        return joined
+    order = joined.numbers.argsort(kind="stable")
+    firsts = changes(joined.numbers[order])
+    return _Windows(
+        joined.numbers[order[firsts]],
+        np.add.reduceat(joined.counts[order], firsts),
+        _sums(joined.sums[order], firsts),
+        np.add.reduceat(joined.leads_ns[order], firsts),
+        np.maximum.reduceat(joined.longest_ns[order], firsts),
+        np.logical_or.reduceat(joined.follows_pause[order], firsts),
+    )

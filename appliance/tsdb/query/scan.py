@@ -30,6 +30,7 @@ from appliance.tsdb.query.many import PIECE_READINGS, LongSeries, read_many
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Indexes, Piece, changes, join_pieces
 from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.scanning import ScanRollUps, Selection
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import SeriesKind
@@ -92,21 +93,34 @@ class Scan:
         self._store = StoredReadings(reader)
         self._texts = TextReader(reader)
         self._check = check
-        self._on_reserve = reserve
-        self._reserved_bytes = 0
-
-    def _reserve(self, size_bytes: int) -> None:
-        self._on_reserve(size_bytes)
-        self._reserved_bytes += size_bytes
+        self._reserve = reserve
 
     def may_lack_readings(self, start: int) -> bool:
         """Return whether a policy may have dropped numbers of some series from `start` on."""
         return len(self._chosen.maybe_dropped(self._positions(None), start)) > 0
 
-    def forget_roll_ups(self) -> None:
-        """Go on with the readings alone, and release the memory of all statistics so far."""
-        self.roll_ups = None
-        self._reserve(-self._reserved_bytes)
+    def may_lack_last(self, start: int, end: int) -> bool:
+        """Return whether a policy may have dropped the last number that some series had in [start, end)."""
+        dropped = self._chosen.maybe_dropped(self._positions(None), start)
+        return len(dropped) > 0 and not self._chosen.end_with_kept(dropped, _last_of(end)).all()
+
+    def lost(
+        self,
+        start: int,
+        end: int,
+        *,
+        among: ArrayLike,
+        grid: WindowGrid,
+        admit: Callable[[Selection], None] = lambda _: None,
+    ) -> Iterator[tuple[int, Lost]]:
+        """Yield the positions of series with roll-ups, and what a function of their readings lacks in [start, end)."""
+        if self.roll_ups is None or start >= end:
+            return
+        span = Span(start, _last_of(end))
+        rolled = self.roll_ups.select(self._positions(among), span)
+        admit(rolled)
+        for position, readings in self._readers(rolled.positions):
+            yield position, self.roll_ups.lost(position, readings, span, grid)
 
     def new_meters(self, start: int, end: int) -> dict[int, list[int]]:
         """Return, by position, the times between `start` and `end` at which a series' meter was replaced."""
@@ -229,13 +243,15 @@ class Scan:
         is_levelled: bool = False,
         uses_roll_ups: bool = False,
         admit: Callable[[Selection], None] = lambda _: None,
+        on_lost: Callable[[int, Lost], None] = lambda *_: None,
     ) -> Statistics:
         """Compute the statistics `wanted` for each group of series and each window of [start, end) that has readings.
 
         groups: a number for each series of `among`; without them, each series is the group of its position. Without a
         grid or its steps, the range is one window, whose start is given as 0. is_levelled: without the steps to new
         meters (see `Levelling`). uses_roll_ups: with the windows of `roll_ups` in place of dropped readings.
-        admit: is told which roll-ups will be read, and may refuse that by an exception.
+        admit: is told which roll-ups will be read, and may refuse that by an exception. on_lost: is told what
+        the statistics of a group lack although it has roll-ups.
         """
         positions = self._positions(among)
         group_of = np.zeros(len(self._chosen), np.intp)
@@ -267,8 +283,13 @@ class Scan:
         if roll_ups and rolled.positions:
             span = Span(start, _last_of(end))
             for position, readings in self._readers(rolled.positions):
-                pieces = roll_ups.read(position, readings, span, grid, wanted, as_floats=dtype == np.float64)
+                lost = Lost(grid)
+                pieces = roll_ups.read(
+                    position, readings, span, grid, wanted, lost, as_floats=dtype == np.float64
+                )
                 _add_summarized(table, position, pieces)
+                if lost:
+                    on_lost(int(group_of[position]), lost)
             positions = np.setdiff1d(positions, rolled.positions)
         for part in self._parts(positions, start, _last_of(end)):
             if not isinstance(part, LongSeries):

@@ -26,6 +26,7 @@ from appliance.tsdb.query.held import WINDOWS_AT_ONCE, Floats
 from appliance.tsdb.query.history import History, Part
 from appliance.tsdb.query.iterator import overlapping, rechunk
 from appliance.tsdb.query.pieces import Indexes
+from appliance.tsdb.query.plain_means import PlainMeans, can_judge
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
 from appliance.tsdb.query.summaries import stand_ins
 from appliance.tsdb.query.summaries.reading import Summarized, Use
@@ -70,13 +71,19 @@ def _with_stand_ins(
 
 
 def _of_signal(
-    readings: SeriesReader, first: int, last: int, use: Use | None, bursts: BurstEnds
+    readings: SeriesReader,
+    first: int,
+    last: int,
+    use: Use | None,
+    bursts: BurstEnds,
+    plain: PlainMeans | None,
 ) -> Iterator[Columns]:
-    """Return the readings or stand-ins whose values hold within first..last, and show them to `bursts`."""
+    """Return the readings or stand-ins whose values hold within first..last, and show them to both observers."""
     before = readings.last_before(first, BURST_INTERVALS + 1)
     bursts.noted(Summarized(before))
     pieces = readings.summarized(first, last, use) if use else map(Summarized, readings.between(first, last))
-    held = (stand_ins.held_in_bursts(bursts.noted(piece), TICK_NS) for piece in readings.evenly(pieces))
+    pieces = plain.watching(before, readings.evenly(pieces)) if plain else readings.evenly(pieces)
+    held = (stand_ins.held_in_bursts(bursts.noted(piece), TICK_NS) for piece in pieces)
     previous = Columns(before.times[-1:], before.values[-1:])
     return chain([previous], readings.checked(rechunk(held, readings.at_once)))
 
@@ -87,6 +94,7 @@ def _use_of_signal(first: int, grid: WindowGrid, lines: ReportingIntervals) -> U
 
     def applies(rows: Summaries) -> Mask:
         is_usable: Mask = (rows.begin > first) & in_window.applies(rows) & ~may_hide_pause(rows)
+        is_usable &= can_judge(rows)
         return is_usable & stand_ins.can_hold_in_bursts(rows, TICK_NS) & lines.have_no_outage(rows)
 
     return Use(applies, min(in_window.length_ns_max, DAY_NS), needs_interval_before=True)
@@ -156,12 +164,13 @@ def held_until_silent(
     is_signal: bool = False,
     part: Part | None = None,
     grid: WindowGrid | None = None,
+    plain: PlainMeans | None = None,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
 
     until: the end of the interval after the series' last reading. part: the readings are the means of this part's
     windows, each of which holds to the end of its own. grid: as for `held_through`. Without it, all readings are real.
-    is_signal: a NaN also follows each burst, without a caveat.
+    is_signal: a NaN also follows each burst, without a caveat. plain: is shown the readings of a signal.
     """
     powers, lines = PowerSilences(readings), ReportingIntervals(readings, until, is_exact=grid is None)
     bursts = BurstEnds(readings) if is_signal else None
@@ -171,7 +180,7 @@ def held_until_silent(
     outages = list(state_outages(readings, first, last, until)) if has_states else []
     if bursts:
         use = _use_of_signal(first, grid, lines) if grid else None
-        pieces = _of_signal(readings, first, last, use, bursts)
+        pieces = _of_signal(readings, first, last, use, bursts, plain)
     elif grid is None:
         pieces = holding(readings, first, last)
     else:
@@ -216,6 +225,7 @@ def _end_at_outages(times: Times, ends: Times, outages: list[Outage]) -> Indexes
 
 def held_in_history(
     history: History,
+    part: Part | None,
     first: int,
     last: int,
     until: int,
@@ -223,40 +233,40 @@ def held_in_history(
     *,
     is_power: bool,
     is_state: bool,
-    is_signal: bool,
+    plain: PlainMeans | None,
     grid: WindowGrid,
     moves_cut_windows: bool,
 ) -> Iterator[Columns]:
-    """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
+    """Yield the readings whose values hold in one of a history's `spans`, with a NaN and a caveat for each silence.
 
-    Where the readings are gone, the means of roll-up windows stand in for them. until: the end of the interval after
-    the series' last reading. grid: as for `held_through`. moves_cut_windows: a roll-up's window that the grid
-    cuts counts wholly where its middle lies.
+    In a part, the means of its windows stand in for the readings. until: the end of the interval after the series'
+    last reading. plain: given for a signal. grid: as for `held_through`. moves_cut_windows: a roll-up's window that
+    the grid cuts counts wholly where its middle lies.
     """
-    for part, low, high in history.spans(first, last):
-        if part:
-            sources = list(_means_of(part, low, high))
-            end = min(part.end, TIME_MAX)
-        else:
-            sources = [(history.readings, low, high)]
-            end = next((part.start for part in history.parts if part.start > high), until)
-        is_moved = part is not None and moves_cut_windows and cuts_windows(grid, part, low, high)
-        for readings, since, through in sources:
-            pieces = held_until_silent(
-                readings,
-                since,
-                through,
-                end,
-                caveats,
-                is_power=is_power,
-                is_state=is_state,
-                is_signal=is_signal and not part,
-                part=part,
-                grid=None if is_moved else grid,
-            )
-            if part and is_moved:
-                pieces = (_moved_to_edges(piece, grid, part, since, through) for piece in pieces)
-            yield from _from(pieces, since) if history.parts else pieces
+    if part:
+        sources = list(_means_of(part, first, last))
+        end = min(part.end, TIME_MAX)
+    else:
+        sources = [(history.readings, first, last)]
+        end = next((later.start for later in history.parts if later.start > last), until)
+    is_moved = part is not None and moves_cut_windows and cuts_windows(grid, part, first, last)
+    for readings, since, through in sources:
+        pieces = held_until_silent(
+            readings,
+            since,
+            through,
+            end,
+            caveats,
+            is_power=is_power,
+            is_state=is_state,
+            is_signal=plain is not None and not part,
+            part=part,
+            grid=None if is_moved else grid,
+            plain=plain,
+        )
+        if part and is_moved:
+            pieces = (_moved_to_edges(piece, grid, part, since, through) for piece in pieces)
+        yield from _from(pieces, since) if history.parts else pieces
 
 
 def cuts_windows(grid: WindowGrid, part: Part, first: int, last: int) -> bool:

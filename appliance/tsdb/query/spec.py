@@ -55,6 +55,9 @@ PERCENTILES: Final = frozenset({Aggregation.PERCENTILE, Aggregation.MEDIAN})
 HELD_AGGREGATIONS: Final = frozenset({Aggregation.INTEGRAL, Aggregation.TIME_MEAN})
 """The aggregations for which a value holds until the next reading."""
 
+FROM_PREVIOUS: Final = HELD_AGGREGATIONS | {Aggregation.RATE}
+"""The aggregations that also need the last reading before each window."""
+
 TEXT_AGGREGATIONS: Final = frozenset({Aggregation.FIRST, Aggregation.LAST, Aggregation.COUNT})
 """The aggregations that a series of text has."""
 
@@ -76,6 +79,9 @@ ROLLED_STATISTICS: Final = {
     Aggregation.MIN: ("min",),
     Aggregation.MAX: ("max",),
     Aggregation.MEAN: ("mean",),
+    Aggregation.SUM: ("mean",),
+    # Only the means show which windows a correction hides.
+    Aggregation.COUNT: ("mean",),
     Aggregation.STDDEV: ("mean", STDDEV_FIGURE),
     Aggregation.RMS: ("mean", STDDEV_FIGURE),
 }
@@ -113,6 +119,7 @@ class QuerySpec(Struct, frozen=True):
     holds through a silence or a NaN. The node sets `kinds` for these.
 
     With `uses_roll_ups`, those of ROLLED_STATISTICS go on with whole windows where a policy has dropped the readings.
+    A window that needs readings which only roll-ups still hold has no result, and a single total is refused.
 
     With `caveats_max`, the aggregates of some series are followed by an empty chunk with the `report` of each that
     has findings. A report has at most that many caveats for each reason.
@@ -180,6 +187,12 @@ class QuerySpec(Struct, frozen=True):
             rolled |= CHART_AGGREGATIONS - HELD_AGGREGATIONS
         return tuple(aggregation for aggregation in self.aggregations if aggregation in rolled)
 
+    @property
+    def from_readings(self) -> tuple[Aggregation, ...]:
+        """The query's aggregations that roll-ups cannot give, and whose windows they show to be incomplete."""
+        rolled = {*self.from_history, *self.from_windows}
+        return tuple(kind for kind in self.aggregations if self.uses_roll_ups and kind not in rolled)
+
 
 class RolledSpan(NamedTuple):
     """The span [start, end) in which a roll-up stands in for the readings."""
@@ -187,13 +200,6 @@ class RolledSpan(NamedTuple):
     start: int
     end: int
     width_ns: int
-
-
-class BurstTotals(Struct):
-    """The sum and the count of a range's readings, for their plain mean."""
-
-    total: float = 0.0
-    reading_count: int = 0
 
 
 class Report(Struct):
@@ -219,8 +225,8 @@ class Report(Struct):
     hours: float = 0.0
     """The time for which a value held."""
 
-    bursts: BurstTotals | None = None
-    """Set if the series records in bursts, so that TIME_MEAN is its plain mean (plain_means.py)."""
+    has_bursts: bool = False
+    """Whether bursts fill some window, so that its TIME_MEAN is the plain mean (plain_means.py)."""
 
     silence_limits: SilenceLimits | None = None
     """The silence limits on the day of the last reading, with `wants_silence_limits`."""
@@ -237,9 +243,6 @@ class Report(Struct):
 
     @property
     def time_mean(self) -> float | None:
-        if bursts := self.bursts:
-            has_mean = bursts.reading_count and math.isfinite(bursts.total)
-            return bursts.total / bursts.reading_count if has_mean else None
         return self.area / self.hours if self.hours and math.isfinite(self.area) else None
 
 

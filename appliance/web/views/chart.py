@@ -573,7 +573,7 @@ async def _add_points(
             if held.hours:
                 is_signal = series_kind(description).is_signal
                 is_missing = await dropouts(
-                    node, asked.readings, times_ms, cuts_bursts=is_signal, has_bursts=held.bursts is not None
+                    node, asked.readings, times_ms, cuts_bursts=is_signal, has_bursts=held.has_bursts
                 )
                 _cut_line(answer, is_missing)
             return held
@@ -609,7 +609,7 @@ async def _add_points(
     if weighted:
         step_ms = step_ns / MILLISECOND_NS
         # Within a burst, a narrow window may be empty by chance.
-        joined_ms = STREAM_NS / MILLISECOND_NS if held.bursts else 0
+        joined_ms = STREAM_NS / MILLISECOND_NS if held.has_bursts else 0
         apart_ms = (
             time_ms
             for time_ms, next_ms in pairwise(points)
@@ -649,7 +649,8 @@ async def _add_rms(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> N
     )
     by_time = dict(zip(*(await read_columns(node, spec))[Aggregation.RMS], strict=True))
     answer.rms = [by_time.get(time_ms) for time_ms in answer.times_ms]
-    if answer.span_rms is None and answer.rolled_ms:
+    is_whole = all(caveat.reason is not Reason.DROPPED for caveat in report.caveats)
+    if answer.span_rms is None and answer.rolled_ms and is_whole:
         # A roll-up's window counts where its middle lies, which may be outside the span.
         answer.span_rms = answer.rms[0]
 

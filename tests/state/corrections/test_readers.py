@@ -15,6 +15,7 @@ from unittest.mock import patch
 
 import httpx
 import pytest
+from grpc.aio import AioRpcError
 from msgspec.structs import replace
 from starlette.applications import Starlette
 from starlette.routing import Route
@@ -139,13 +140,13 @@ async def check_grpc(api: Api, model: Model, rng: random.Random) -> None:
     )
     rolled = {sensor: model.aggregated(sensor, range(start, end), WIDTH, TICK) for sensor in NUMBERS}
     for name, function in AGGREGATES.items():
-        source = rolled if name in ("min", "max", "mean") else some
+        source = some if name in ("first", "last") else some | rolled
         sensors = NUMBERS + TEXTS if name in ("first", "last", "count") else NUMBERS
         expected = {
             sensor: {begin: function(values) for begin, values in by_window(source[sensor], WIDTH).items()}
             for sensor in sensors
         }
-        if name == "mean" and model.dropped_before:
+        if name in ("mean", "sum") and model.dropped_before:
             # A stored mean is converted after its rounding.
             for means in expected.values():
                 means.update({begin: pytest.approx(mean, rel=1e-12) for begin, mean in means.items()})
@@ -162,6 +163,10 @@ async def check_grpc(api: Api, model: Model, rng: random.Random) -> None:
     found = await grpc(api, aggregations=[Aggregation.INCREASE], step_nano=WIDTH, descending=True, **span)
     # tests/web/views/test_totals.py has the increases that go on with roll-ups.
     assert found == listed(sums, slice(None, None, -1)) or model.dropped_before
+    if model.dropped_before:
+        with pytest.raises(AioRpcError, match="cannot come from their roll-ups"):
+            await grpc(api, aggregations=[Aggregation.INTEGRAL])
+        return
     found = await grpc(api, aggregations=[Aggregation.INTEGRAL])
     for sensor in found:
         area = sum(value * (until - time) for (time, value), (until, _) in pairwise(whole[sensor].items()))
@@ -240,7 +245,11 @@ async def check_influxql(api: Api, model: Model) -> None:
             whole = {sensor: model.readings(sensor) for sensor in sensors}
             assert await select("value", sensors) == listed(whole)
             assert await select("last(value)", sensors) == listed(whole, slice(-1, None))
-            assert await select("first(value)", sensors) == listed(whole, slice(1))
+            if model.dropped_before and sensors == NUMBERS:
+                refused = await http.get("/query", params={"q": "SELECT first(value) FROM m"})
+                assert "cannot come from their roll-ups" in refused.json()["error"]
+            else:
+                assert await select("first(value)", sensors) == listed(whole, slice(1))
         for low, condition in ((-math.inf, ""), (30, "AND value > 30")):
             steps = {
                 sensor: {

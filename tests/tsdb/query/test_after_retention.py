@@ -1,9 +1,11 @@
-"""After retention, an aggregate is what it was before, or a caveat covers its window."""
+"""After retention, an aggregate is what it was before, or is empty or refused, but for the estimates of charts."""
 
 from __future__ import annotations
 
 import math
 import random
+import re
+from datetime import UTC
 from itertools import permutations
 from statistics import fmean
 from time import monotonic
@@ -13,7 +15,9 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from appliance.influxql import costs, tables
+from appliance.errors import InvalidArgument
+from appliance.influxql import costs
+from appliance.influxql.functions import FUNCTIONS, Aggregate
 from appliance.names.roll_ups import CalendarWidth
 from appliance.node import budget
 from appliance.node.budget import Limit
@@ -23,10 +27,11 @@ from appliance.rpc.methods import ADD_CORRECTION
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse_step
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
+from appliance.times.iso import BareNumber, read_time
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.query.caveats import Reason
 from appliance.tsdb.query.rolled import reading, scanning
-from appliance.tsdb.query.spec import ROLLED_STATISTICS, Aggregation, QuerySpec
+from appliance.tsdb.query.spec import HELD_AGGREGATIONS, ROLLED_STATISTICS, Aggregation, QuerySpec
 from appliance.tsdb.query.windows import WindowGrid
 from tests.api.harness import serving
 from tests.influxql.server import Server
@@ -82,6 +87,34 @@ def ask(node: MemoryNode, spec: QuerySpec):
     return values, caveats
 
 
+def ask_or_be_refused(node: MemoryNode, spec: QuerySpec):
+    """Do as `ask`. Return None if a single total is refused, after checking that it works where the refusal says."""
+    try:
+        return ask(node, spec)
+    except InvalidArgument as error:
+        message = str(error)
+    assert not spec.has_steps
+    start, end = working_range(message, spec.start, spec.end)
+    sensor, kind = re.search(r"the (\w+) of (\w+)/", message).group(2, 1)
+    if end is None or start is None or start < end:
+        again = replace(spec, sensor=sensor, aggregations=(Aggregation[kind.upper()],), start=start, end=end)
+        try:
+            ask(node, again)
+        except InvalidArgument as error:
+            # The other end may cut a window too.
+            assert working_range(str(error), start, end)[0] == start, again
+    return None
+
+
+def working_range(refusal: str, start: int | None, end: int | None):
+    found = re.search(r"; it works(?: from (\S+))?(?: until (\S+))?$", refusal)
+    assert any(found.groups())
+    return [
+        read_time(text, now_unix_nano=NOW_NS, zone=UTC, number=BareNumber.MILLISECONDS) if text else old
+        for text, old in zip(found.groups(), (start, end), strict=True)
+    ]
+
+
 async def select(node: MemoryNode, statement: str):
     """Return all cells of a statement's tables, and its warnings."""
     (result,) = (await Server(node).ask(statement)).json()["results"]
@@ -124,7 +157,7 @@ def random_query(rng: random.Random, unit_ns: int) -> QuerySpec:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_answers_stay_or_get_a_caveat(node, monkeypatch, seed: int) -> None:
+async def test_answers_from_roll_ups_stay_unless_their_windows_are_cut(node, monkeypatch, seed: int) -> None:
     rng = random.Random(seed)
     monkeypatch.setattr(reading, "WINDOWS_AT_ONCE", rng.choice([20, 1_000]))
     monkeypatch.setattr(scanning, "LOOKED_UP_SERIES_MAX", 256 if seed % 2 else 0)
@@ -137,8 +170,8 @@ async def test_answers_stay_or_get_a_caveat(node, monkeypatch, seed: int) -> Non
     aligned = [replace(random_query(rng, HOUR_NS), limit=rng.choice([0, 0, 3])) for _ in range(8)]
     cutting = [random_query(rng, MINUTE_NS) for _ in range(8)]
     statements = [
-        f"SELECT min(value), max(value), mean(value), stddev(value) FROM m WHERE time >= {BEGIN} AND time < "
-        f"{rng.choice(hours)} {grouping}"
+        f"SELECT min(value), max(value), mean(value), stddev(value), sum(value), count(value), spread(value) "
+        f"FROM m WHERE time >= {BEGIN} AND time < {rng.choice(hours)} {grouping}"
         for grouping in ("", "GROUP BY time(3h), *", "GROUP BY time(1d) ORDER BY time DESC tz('Europe/Rome')")
     ]
     before = [ask(node, spec)[0] for spec in aligned + cutting]
@@ -159,17 +192,157 @@ async def test_answers_stay_or_get_a_caveat(node, monkeypatch, seed: int) -> Non
     for spec, expected in zip(aligned, before, strict=False):
         assert ask(node, spec) == (pytest.approx(expected, rel=1e-9, abs=1e-7), []), spec
     for spec, expected in zip(cutting, before[len(aligned) :], strict=True):
-        values, caveats = ask(node, spec)
-        assert values.keys() <= expected.keys()
+        values, caveats = ask_or_be_refused(node, spec) or ({}, None)
+        assert values == pytest.approx({key: expected[key] for key in values}, rel=1e-9, abs=1e-7), spec
         grid = WindowGrid(spec.step_ns, spec.calendar)
-        for (sensor, kind, begin), value in expected.items():
-            if not math.isclose(values.get((sensor, kind, begin), math.nan), value, abs_tol=1e-7):
-                end = begin + grid.width_at(begin) if spec.has_steps else TIME_MAX
-                assert any(name == sensor and low < end and begin < high for name, _, low, high in caveats), (
-                    spec
-                )
+        for sensor, _, begin in expected.keys() - values.keys() if caveats is not None else ():
+            end = begin + grid.width_at(begin)
+            assert any(name == sensor and low < end and begin < high for name, _, low, high in caveats), spec
     for statement, cells in zip(statements, selected, strict=True):
         assert await select(node, statement) == (pytest.approx(cells, abs=1e-6), []), statement
+
+
+CALLS = {"percentile": "percentile(value, 90)", "top": "top(value, 2)", "bottom": "bottom(value, 2)"}
+SOURCES = [
+    "{call} FROM m WHERE {range}",
+    "{call} FROM m WHERE {range} AND value > -1e9",
+    "{call} FROM (SELECT value FROM m) WHERE {range}",
+]
+OF_OTHERS = [
+    "cumulative_sum(value) FROM m WHERE {range} GROUP BY *",
+    "cumulative_sum(sum(value)) FROM m WHERE {range} GROUP BY time(3h), *",
+    "cumulative_sum(median(value)) FROM m WHERE {range} GROUP BY time(3h), *",
+    "difference(last(value)) FROM m WHERE {range} GROUP BY time(3h), *",
+    "count(distinct(value)) FROM m WHERE {range} GROUP BY time(3h), *",
+    "sum(median) FROM (SELECT median(value) FROM m GROUP BY time(1h), *) WHERE {range}",
+    "sum(median) FROM (SELECT median(value) FROM m GROUP BY time(1h), *) WHERE {range} GROUP BY time(6h)",
+    "sum(difference) FROM (SELECT difference(value) FROM m GROUP BY *) WHERE {range}",
+]
+
+
+async def cells_by_time(node: MemoryNode, statement: str):
+    """Return the values of a statement by tags and time, or None if it is refused for dropped readings."""
+    answer = (await Server(node).ask(statement.replace("-1e9", "-1000000000"))).json()
+    if "it works" in answer.get("error", ""):
+        return None
+    tables = answer["results"][0].get("series", ())
+    # The time of an extreme is that of its roll-up's window.
+    has_times = "time(" in statement or not statement.startswith(("SELECT min", "SELECT max"))
+    cells = {}
+    for table in tables:
+        for time, value in table["values"]:
+            if value is not None:
+                cells.setdefault((str(table.get("tags")), time if has_times else 0), []).append(value)
+    return cells
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_every_aggregate_of_every_reader_is_equal_empty_or_refused(node, seed: int) -> None:
+    """Commands, the SDK, gRPC and HTTP all pass a QuerySpec to the engine. InfluxQL is the other reader."""
+    rng = random.Random(seed)
+    for sensor in "ab":
+        await node.store(
+            sensor, "m", {time: value for time, value in random_readings(rng).items() if value == value}
+        )
+    await roll_up(node, "ab", replace(POLICY, stddev=bool(seed % 2)))
+    # An increase has rules of its own, and so has a weighted mean, which may be an estimate. See tests/web/views.
+    kinds = [kind for kind in Aggregation if kind not in (Aggregation.RAW, Aggregation.INCREASE)]
+    specs = [
+        replace(random_query(rng, unit_ns), sensor=rng.choice("*ab"), aggregations=(kind,), now=END)
+        for kind in kinds
+        for unit_ns in (HOUR_NS, HOUR_NS, MINUTE_NS)
+    ]
+    specs += [replace(ALL, aggregations=tuple(kinds), step_ns=3 * HOUR_NS, now=END)]
+
+    def ranged(text: str, unit_ns: int = HOUR_NS) -> str:
+        start = rng.randrange(BEGIN, BEGIN + 30 * HOUR_NS, 6 * unit_ns)
+        return "SELECT " + text.replace(
+            "{range}", f"time >= {start} AND time < {END - rng.choice([0, 0, 7]) * unit_ns}"
+        )
+
+    statements = [ranged(text) for text in OF_OTHERS]
+    for name in (name for name, function in FUNCTIONS.items() if isinstance(function, Aggregate)):
+        for source in (SOURCES[0], rng.choice(SOURCES[1:])):
+            text = source.replace("{call}", CALLS.get(name, f"{name}(value)"))
+            # InfluxDB's integral runs through the readings of all sensors in turn.
+            by_tags = name == "integral" or ("(SELECT" not in text and rng.random() < 0.5)
+            statements += [
+                ranged(text + " GROUP BY *" * by_tags, rng.choice([HOUR_NS, MINUTE_NS])),
+                ranged(text + " GROUP BY time(3h)" + ", *" * by_tags + rng.choice(["", " fill(0)"])),
+            ]
+    before = [ask(node, spec)[0] for spec in specs]
+    selected = [await cells_by_time(node, statement) for statement in statements]
+
+    for sensor in "ab":
+        await drop(node, sensor, "m", rng.randrange(BEGIN + 20 * HOUR_NS, END - 10 * HOUR_NS))
+        await drop(node, sensor, "m@10m*", rng.randrange(BEGIN, END))
+
+    refused_count = 0
+    for spec, expected in zip(specs, before, strict=True):
+        found = ask_or_be_refused(node, spec)
+        refused_count += found is None
+        values = found[0] if found else {}
+        assert values == pytest.approx({key: expected[key] for key in values}, rel=1e-9, abs=1e-6), spec
+        # The last hours are kept, so nothing is missing there. Nor is a single total left out without a word.
+        kept_from = END - 3 * HOUR_NS
+        if found and HELD_AGGREGATIONS.isdisjoint(spec.aggregations):
+            assert all(spec.has_steps and time < kept_from for *_, time in expected.keys() - values.keys()), (
+                spec
+            )
+    assert 0 < refused_count < len(specs) / 2
+    for statement, expected in zip(statements, selected, strict=True):
+        cells = await cells_by_time(node, statement)
+        if cells is None:
+            assert (
+                "GROUP BY time" not in statement.rpartition("WHERE")[2]
+                or "cumulative_sum(median" in statement
+            )
+            continue
+        for key, values in cells.items():
+            assert values == pytest.approx(expected[key], rel=1e-9, abs=1e-6), (statement, key)
+        assert cells.keys() == expected.keys() or "time(" in statement, statement
+        assert cells or not expected, statement
+
+
+async def test_answers_that_need_no_dropped_reading_stay(node) -> None:
+    await store_hours(node)
+    await roll_up(node, "a")
+    await drop(node, "a", "m", BEGIN + DAY_NS + MINUTE_NS)
+    start = BEGIN + 5 * MINUTE_NS
+    assert total(node, Aggregation.LAST)[0] == total(node, Aggregation.MIN, start=start)[0] == [1]
+    assert total(node, Aggregation.LAST, step_ns=DAY_NS)[0] == [1]
+    for statement in (
+        "last(value) FROM m",
+        "last(value) FROM m WHERE value < 9",
+        f"min(value) FROM m WHERE time >= {start}",
+        "min(value) FROM (SELECT value FROM m ORDER BY time DESC LIMIT 3) ORDER BY time DESC",
+    ):
+        assert (await select(node, f"SELECT {statement}"))[0][1] == 1, statement
+    with pytest.raises(InvalidArgument, match="cuts a window"):
+        total(node, Aggregation.MAX, start=start)
+
+
+async def test_readings_that_were_imported_again_have_a_median(node) -> None:
+    await store_hours(node)
+    await roll_up(node, "a")
+    await drop(node, "a", "m", BEGIN + DAY_NS)
+    await store_hours(node)
+    assert total(node, Aggregation.MEDIAN)[0] == [48.5]
+    assert (await select(node, "SELECT median(value) FROM m"))[0][1] == 48.5
+
+
+async def test_the_mean_of_bursts_stays_after_retention(node) -> None:
+    starts = range(BEGIN, BEGIN + 4 * HOUR_NS, MINUTE_NS)
+    await node.store(
+        "a",
+        "m",
+        {start + n * SECOND_NS // 10: 31.0 if n == 29 else 1.0 for start in starts for n in range(30)},
+    )
+    await roll_up(node, "a", replace(POLICY, roll_ups=POLICY.roll_ups[1:]))
+    await drop(node, "a", "m", BEGIN + 90 * MINUTE_NS)
+    for step_ns in (0, HOUR_NS):
+        means, _ = total(node, Aggregation.TIME_MEAN, as_chart=True, step_ns=step_ns)
+        assert means == pytest.approx([2] * (4 if step_ns else 1))
 
 
 @pytest.mark.parametrize("zone", ["America/Los_Angeles", "America/St_Johns", "Asia/Kathmandu", "Asia/Tokyo"])
@@ -422,18 +595,16 @@ async def test_a_series_that_is_gone_shows_only_in_charts_and_in_its_successor(n
         (costs, "ROLLED_WINDOWS", Limit(costs.ROLLED_SERIES_WINDOWS + 100, "too many")),
     ],
 )
-async def test_a_statement_that_roll_ups_make_too_costly_is_answered_from_the_readings(
+async def test_a_statement_that_roll_ups_make_too_costly_is_refused(
     node, monkeypatch, module, limit: str, value
 ) -> None:
     await store_hours(node)
     await roll_up(node, "a")
     await drop(node, "a", "m", BEGIN + DAY_NS)
     monkeypatch.setattr(module, limit, value)
-    cells, (warning,) = await select(
-        node, f"SELECT max(value) FROM m WHERE time >= {BEGIN} GROUP BY time(1h) fill(none)"
-    )
-    assert len(cells) == 2 * 24
-    assert "incomplete" in warning
+    statement = "SELECT max(value) FROM m WHERE time >= {} GROUP BY time(1h) fill(none)"
+    assert (await Server(node).ask(statement.format(BEGIN))).status_code == 400
+    assert (await Server(node).ask(statement.format(BEGIN + DAY_NS))).status_code == 200
 
 
 async def test_the_most_roll_ups_that_a_statement_reads_get_the_time_of_a_slow_board(
@@ -452,46 +623,3 @@ async def test_the_most_roll_ups_that_a_statement_reads_get_the_time_of_a_slow_b
     monkeypatch.setattr(scanning.ScanRollUps, "read", read_slowly)
     cells, _ = await select(node, "SELECT max(value) FROM m")
     assert cells[1] == 96
-
-
-async def test_a_slow_statement_keeps_its_roll_ups(node, monkeypatch) -> None:
-    await store_hours(node)
-    await roll_up(node, "a")
-    await drop(node, "a", "m", BEGIN + DAY_NS)
-    rows_that_fit = tables.rows_that_fit
-
-    def under_load(plan, workspace):
-        monkeypatch.setattr(budget, "time", SimpleNamespace(monotonic=lambda: monotonic() + costs.TIME_S + 1))
-        return rows_that_fit(plan, workspace)
-
-    monkeypatch.setattr(tables, "rows_that_fit", under_load)
-    cells, _ = await select(node, "SELECT max(value) FROM m")
-    assert cells[1] == 96
-
-
-async def test_the_attempt_with_roll_ups_gives_its_memory_back(node, monkeypatch) -> None:
-    await store_hours(node)
-    await roll_up(node, "a")
-    await drop(node, "a", "m", BEGIN + DAY_NS)
-    rows_that_fit = tables.rows_that_fit
-
-    def with_large_subqueries(plan, workspace):
-        for _ in range(2 if workspace.scan.roll_ups else 1):
-            workspace.memory.add(costs.MEMORY_BYTES * 2 // 3)
-        return rows_that_fit(plan, workspace)
-
-    monkeypatch.setattr(tables, "rows_that_fit", with_large_subqueries)
-    cells, (warning,) = await select(node, "SELECT max(value) FROM m")
-    assert cells[1] == 48
-    assert "incomplete" in warning
-
-
-async def test_a_trial_leaves_such_a_statement_to_a_slot(node, monkeypatch) -> None:
-    await store_hours(node)
-    await roll_up(node, "a")
-    await drop(node, "a", "m", BEGIN + DAY_NS)
-    monkeypatch.setattr(costs, "ROWS_MAX", 30)
-    server = Server(node)
-    monkeypatch.setattr(server.queries._slots, "run", lambda _work, trial: trial())
-    answer = await server.ask(f"SELECT max(value) FROM m WHERE time >= {BEGIN} GROUP BY time(1h) fill(none)")
-    assert answer.status_code == 400

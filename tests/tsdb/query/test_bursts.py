@@ -15,6 +15,7 @@ from appliance.tsdb.compaction.block_builder import BlockBuilder
 from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.format.blocks import decode_block
+from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.spec import Aggregation, QuerySpec, SeriesKind
 from tests.state.fakes import NOW, Cluster, seeds, write
 from tests.tsdb.compaction.test_summary_writer import counting_decoded, decoded_for_means, drop_before, settle
@@ -61,7 +62,9 @@ def holds_through(times: Sequence[int], pause_ns: int, spec: QuerySpec = CHART) 
         (27, 10**9, False),
     ],
 )
-def test_a_value_ends_at_a_pause_of_a_thousand_intervals(count: int, pause_ns: int, holds: bool) -> None:
+def test_a_value_ends_at_a_pause_of_a_thousand_intervals(monkeypatch, count, pause_ns, holds) -> None:
+    """The weights alone decide in a window that slow readings fill."""
+    monkeypatch.setattr(PlainMeans, "applied", lambda _, held: held)
     assert holds_through(range(0, count * 1_000, 1_000), pause_ns) == holds
 
 
@@ -152,10 +155,44 @@ def test_a_sensor_that_changed_from_slow_readings_to_bursts_keeps_both_means() -
     assert node.query(replace(CHART, step_ns=DAY_NS))[0].values.tolist() == pytest.approx([1, 3], abs=0.1)
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize(
+    ("rate_hz", "size", "period_s"), [(100, 100, 10), (10, 100, 60), (10, 20, 5), (3, 3, 2)]
+)
+def test_the_mean_of_a_window_does_not_depend_on_the_range(rate_hz, size, period_s, is_stored) -> None:
+    """Slow readings that hold 1 for a tenth of the time come before and after bursts with the mean 2."""
+    numbers = np.arange(2 * 3_600 // period_s * size)
+    fast = BEGIN + numbers // size * period_s * SECOND_NS + numbers % size * (SECOND_NS // rate_hz)
+    slow = (np.arange(0, 7_200, 50)[:, None] + [0, 5]).ravel() * SECOND_NS
+    node = Cluster()
+    node.apply(write(BEGIN - 2 * HOUR_NS + slow, [1.0, 0.0] * 144))
+    node.apply(write(fast, np.resize([1.0, 1.0 + 2 * size, *[1.0] * (size - 3), 1.0 - size], len(fast))))
+    node.apply(write(BEGIN + 2 * HOUR_NS + slow, [1.0, 0.0] * 144))
+    if is_stored:
+        settle(node)
+    means = [0.1, 0.1, 2, 2, 0.1, 0.1]
+    for low, high in ((0, 6), (0, 3), (2, 4), (3, 6), (1, 2)):
+        spec = replace(
+            CHART, start=BEGIN + (low - 2) * HOUR_NS, end=BEGIN + (high - 2) * HOUR_NS, step_ns=HOUR_NS
+        )
+        assert node.query(spec)[0].values.tolist() == pytest.approx(means[low:high])
+
+
+def test_the_windows_in_a_pause_between_bursts_are_empty() -> None:
+    node = Cluster()
+    node.apply(
+        write(BEGIN + np.arange(300) // 100 * 9 * SECOND_NS + np.arange(300) % 100 * 10**7, [1.0] * 300)
+    )
+    found = node.query(
+        replace(CHART, start=BEGIN + 3 * SECOND_NS, end=BEGIN + 18 * SECOND_NS, step_ns=3 * SECOND_NS)
+    )
+    np.testing.assert_array_equal(found[0].values, [np.nan, np.nan, 1, np.nan, np.nan])
+    assert np.isnan(found[-1].report.opening)
+
+
 @pytest.mark.parametrize("count", [20, 144])
 @pytest.mark.parametrize(("heartbeat_s", "period_s"), [(60, 600), (20, 300), (300, 3_600), (60, 3_600)])
 def test_bursts_do_not_drown_the_heartbeats_between_them(heartbeat_s: int, period_s: int, count: int) -> None:
-    """The range is a round number of periods, so evenly spaced probes would all meet a burst."""
     end = BEGIN + count * period_s * SECOND_NS
     heartbeats = np.arange(BEGIN + 10 * SECOND_NS, end, heartbeat_s * SECOND_NS)
     times = np.union1d(heartbeats, bursts((count + 1) * 200, 200, period_s * SECOND_NS))

@@ -7,6 +7,7 @@ see `CutWindows`. Any thread, one at a time.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Sequence
 from enum import Enum, auto
 from itertools import pairwise
@@ -19,7 +20,7 @@ from appliance.model import FLOAT_TYPE
 from appliance.names.roll_ups import STDDEV_FIGURE
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
-from appliance.tsdb.encoding.columns import Columns, Times, Values, find, value_dtype
+from appliance.tsdb.encoding.columns import Columns, Times, Values, find, value_dtype, without_nan
 from appliance.tsdb.format.summaries import Integers, Mask, Summaries
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.caveats import Caveats, Reason
@@ -28,6 +29,7 @@ from appliance.tsdb.query.history import Part, Sources
 from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.rolled.coverage import Coverage
+from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead
@@ -44,7 +46,7 @@ class CutWindows(Enum):
     """What becomes of a roll-up's window that does not lie wholly in one window of the query."""
 
     MISSING = auto()
-    """It is left out, so that every number is exact."""
+    """It is lost to the query's windows that it touches, so that every number is exact."""
 
     AT_MIDDLE = auto()
     """It counts where its middle lies, if that is in the range, and no finer source has readings in it."""
@@ -61,6 +63,7 @@ class _Request(Struct, frozen=True):
     caveats: Caveats
     cut_windows: CutWindows = CutWindows.MISSING
     yields_to_finer: bool = False
+    lost: Lost | None = None
 
 
 class _Remains(NamedTuple):
@@ -124,16 +127,71 @@ class RolledRead:
         last: int,
         statistics: Collection[str],
         caveats: Caveats,
+        lost: Lost | None = None,
         *,
         yields_to_finer: bool = False,
     ) -> Iterator[Summarized]:
         """Return first <= time <= last in order of time, and add caveats for the windows that cannot be used.
 
         statistics: those of a roll-up that the caller needs, such as "max". Other columns of its rows mean nothing.
+        lost: gets the windows that are cut or have no deviation, before anything later is yielded.
         yields_to_finer: a window is not needed if readings after its part are kept in it, as for a last value.
         """
-        request = _Request(self._grid, statistics, caveats, self._cut_windows, yields_to_finer)
+        request = _Request(self._grid, statistics, caveats, self._cut_windows, yields_to_finer, lost)
         return self._read(self._parts, first, last, request)
+
+    def lost(self, first: int, last: int) -> Lost:
+        """Find what an aggregate of the readings alone lacks in first <= time <= last."""
+        return self._lost(first, last, self._grid)
+
+    def lost_to_last(self, first: int, last: int) -> Lost:
+        """Do as `lost` for a last value, which lacks nothing in a window that ends with kept readings."""
+        if not self._parts:
+            return Lost(self._grid)
+        kept = self._readings.first_from(max(self._end, first), 1, without_nan).times
+        if len(kept) and kept.item() <= last:
+            last = (self._grid.begin_of(kept.item()) if self._grid.has_steps else first) - 1
+        return self.lost(first, last)
+
+    def lost_with_previous(self, first: int, last: int, *, reach_ns: int) -> Lost:
+        """Do as `lost` for an aggregate that also needs the last reading before each window.
+
+        reach_ns: 1 if a reading at a window's very start does not make that one needless, and otherwise 0.
+        """
+        lost, readings = Lost(self._grid), self._readings
+        if not self._parts:
+            return lost
+        previous = readings.last_before(min(first + 1 - reach_ns, TIME_MAX), 1, without_nan).times
+        if not (gone := self._lost(int(previous.max(initial=TIME_MIN)), last, WindowGrid())):
+            return lost
+
+        def resumed(time: int) -> int:
+            following = readings.first_from(time, 1, without_nan).times
+            return min(following.item() + reach_ns, TIME_MAX) if len(following) else TIME_MAX
+
+        lost.add(np.maximum(gone.starts, first), np.array([min(resumed(gone.ends.item()), last + 1)]))
+        # Without a reading to go on from, it works once the next one has come.
+        lost.works_from = time if (time := resumed(self._end)) < TIME_MAX else self._end
+        return lost
+
+    @property
+    def _end(self) -> int:
+        """The end of the time for which roll-ups stand in."""
+        return min(max(part.end for part in self._parts), TIME_MAX)
+
+    def _lost(self, first: int, last: int, grid: WindowGrid) -> Lost:
+        lost = Lost(grid)
+        request = _Request(grid, (), Caveats(first, last, 0))
+        for part in self._parts:
+            low, high = max(first, part.start), min(last, part.end - 1)
+            pieces = _counts(part, part.roll_up.windows.begin_of(low), high) if low <= high else iter(())
+            for counted in rechunk(pieces, WINDOWS_AT_ONCE):
+                begins, ends = counted.times, part.window_ends(counted.times)
+                is_gone = self._remains(part, (), begins, ends, request).counts < counted.values
+                lost.add(np.maximum(begins[is_gone], low), np.minimum(ends[is_gone] - 1, high) + 1)
+        if lost:
+            lost.works_from = self._end
+        return lost
 
     def _read(self, parts: Sequence[Part], first: int, last: int, request: _Request) -> Iterator[Summarized]:
         """Yield the usable windows of the last part, and around them what the other parts and the readings have."""
@@ -182,7 +240,9 @@ class RolledRead:
         is_cut = _are_cut(begins, ends, request.grid) | (begins < span.start) | (ends - 1 > span.stop - 1)
         is_shared = (begins < part.link.start) | (ends - 1 > part.link.end - 1)
         times = begins
+        is_lost = np.zeros(len(begins), np.bool_)
         if request.cut_windows is CutWindows.MISSING:
+            is_lost = has_lost & is_cut & ~is_shared
             is_used = has_lost & ~is_cut & ~is_shared
         elif request.cut_windows is CutWindows.AT_MIDDLE:
             times = np.where(is_cut, _middles(begins, ends), begins)
@@ -198,10 +258,16 @@ class RolledRead:
             times = times.clip(part.link.start, ends - 1)
         is_used &= (times >= self._span.first) & (times <= self._span.last)
         columns = {}
-        # Corrections hide some windows, and older ones may have no deviation.
-        for name in request.statistics if is_used.any() else ():
+        lacks_deviation = np.zeros(len(begins), np.bool_)
+        is_shown = is_used | is_lost
+        for name in request.statistics if is_shown.any() else ():
             columns[name], is_known = self._column(part, name, begins)
             is_used &= is_known
+            if name == STDDEV_FIGURE:
+                lacks_deviation = ~is_known
+            else:
+                # The owner's correction hides the window, so no result waits for it.
+                is_shown &= is_known
         is_estimated = is_cut
         if "mean" in request.statistics:
             # Readings came after the drop, and nothing tells whether the window's mean has them.
@@ -215,6 +281,12 @@ class RolledRead:
             (Reason.ESTIMATED, is_used & is_estimated),
         ):
             request.caveats.add_within(reason, begins[marked], ends[marked], *within)
+        if request.lost is not None and (is_lost := (is_lost | lacks_deviation) & is_shown).any():
+            extremes = {name: columns[name][is_lost] for name in _EXTREMES if name in columns}
+            self._add_lost(request.lost, begins[is_lost], ends[is_lost], within, extremes)
+            if (lacks_deviation := lacks_deviation & is_shown).any():
+                since = self._deviations_from(part, ends[lacks_deviation].item(-1))
+                request.lost.works_from = max(request.lost.works_from, since)
         # A range may be read in several spans, and each window must count in only one.
         is_used &= (times >= span.start) & (times <= span.stop - 1)
         if not is_used.any():
@@ -227,6 +299,23 @@ class RolledRead:
         interrupts = remains.follows_others | ((remains.counts > 0) & ~is_used)
         edges = [*changes(interrupts.cumsum()[is_used]).tolist(), rows.row_count]
         yield from (rows.part(slice(begin, end)) for begin, end in pairwise(edges))
+
+    def _add_lost(
+        self, lost: Lost, begins: Times, ends: Times, within: tuple[int, int], extremes: dict[str, Values]
+    ) -> None:
+        """Add the part of some windows that lies within a first and a last time."""
+        least = extremes["min"].min().item() if "min" in extremes else -math.inf
+        greatest = extremes["max"].max().item() if "max" in extremes else math.inf
+        lost.add(np.maximum(begins, within[0]), np.minimum(ends - 1, within[1]) + 1, least, greatest)
+        if begins.item(0) < self._span.first:
+            lost.whole_from = min(lost.whole_from, begins.item(0))
+        if ends.item(-1) - 1 > self._span.last:
+            lost.whole_until = max(lost.whole_until, ends.item(-1))
+
+    def _deviations_from(self, part: Part, time: int) -> int:
+        """Return the start of a part's next window with a deviation, or else the time from which readings are kept."""
+        stored = part.stored(STDDEV_FIGURE)
+        return int(stored.first_from(time, 1).times.min(initial=self._end)) if stored else self._end
 
     def _times_in_chart(self, begins: Times, ends: Times) -> Times:
         """Return the middles of windows, moved into the range where that draws none in another's place."""

@@ -20,6 +20,7 @@ from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.corrected_roll_ups import RollUpName
 from appliance.tsdb.query.history import SourceIndex, Sources
+from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.reading import CutWindows, RolledRead
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.summaries.reading import Summarized
@@ -35,6 +36,7 @@ _STORED: Final[dict[Statistic, str]] = {
     "min": "min",
     "max": "max",
     "sum": "mean",
+    "count": "mean",
     "mean_offset": "mean",
     "squares": STDDEV_FIGURE,
 }
@@ -129,6 +131,7 @@ class ScanRollUps:
         span: Span,
         grid: WindowGrid,
         wanted: Collection[Statistic],
+        lost: Lost,
         *,
         as_floats: bool,
     ) -> Iterator[Summarized]:
@@ -141,11 +144,17 @@ class ScanRollUps:
         caveats = Caveats(first, span.last, 1)
         rolled.add_missing(caveats)
         stored = {_STORED[name] for name in wanted if name in _STORED}
-        yield from rolled.between(first, span.last, stored, caveats)
+        yield from rolled.between(first, span.last, stored, caveats, lost)
         self.is_read[position] = True
         self._used_until[position] = rolled.used_until
         for caveat in caveats:
             self.caveats.put(caveat)
+
+    def lost(self, position: int, readings: SeriesReader, span: Span, grid: WindowGrid) -> Lost:
+        """Find what a function of a series' readings lacks."""
+        rolled = RolledRead(readings, self._sources(position), span, grid)
+        first = max(span.first, self.starts.get(position, TIME_MIN))
+        return rolled.lost(first, span.last)
 
     def check_times(self, statistics: Statistics, positions: list[int], groups: Positions) -> None:
         """Record whether an extreme's time lies where these series used roll-ups. groups: by position."""

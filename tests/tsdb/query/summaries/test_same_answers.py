@@ -25,6 +25,7 @@ from appliance.tsdb.format.summaries import holds_deviations
 from appliance.tsdb.query import many, series_reader, silences
 from appliance.tsdb.query.aggregate import FROM_SUMMARIES, Aggregator
 from appliance.tsdb.query.gaps import bursts, reporting_intervals
+from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.series_reader import OfflineSign
 from appliance.tsdb.query.spec import HELD_AGGREGATIONS, Aggregation, QuerySpec, SeriesKind
 from appliance.tsdb.query.summaries import reading
@@ -334,6 +335,11 @@ def test_answers_are_the_same_with_and_without_summaries(seed: int, monkeypatch:
         monkeypatch.setattr(module, "BURST_INTERVALS", 2)
     # The limits of silences are estimates with summaries of bursts. tests/tsdb/query/test_bursts.py has those.
     monkeypatch.setattr(reporting_intervals, "have_bursts", lambda _: False)
+    if seed % 8 < 4:
+        # Rows as small as these are decoded for the choice of plain means. Without it, the weights take them too.
+        monkeypatch.setattr(silences, "can_judge", lambda rows: True)
+        monkeypatch.setattr(PlainMeans, "applied", lambda _, held: held)
+        monkeypatch.setattr(PlainMeans, "watching", lambda _, before, pieces: pieces)
     used = Counter()
     mixed = reading.SummarizedRead._mixed
 

@@ -1,0 +1,87 @@
+"""Leaves the windows empty that need readings which only roll-ups still hold, and refuses such totals. Any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+
+from appliance.influxql.engine.fetch import Lost
+from appliance.influxql.engine.points import Points, begins_run
+from appliance.influxql.engine.values import Mask, Values
+from appliance.influxql.engine.windows import Windows
+from appliance.influxql.lexer import UnfitStatement
+
+
+class Losses:
+    """What the points of each group lack, in the windows of one query."""
+
+    def __init__(self, windows: Windows, found: Iterable[tuple[int, Lost]] = ()) -> None:
+        self._windows = windows
+        self._grid = windows.grid()
+        self.by_group: dict[int, Lost] = {}
+        self.add(found)
+
+    def add(self, found: Iterable[tuple[int, Lost]]) -> None:
+        for group, lost in found:
+            if lost:
+                self.by_group.setdefault(group, Lost(self._grid)).absorb(lost)
+
+    def whole_results(self, points: Points, function: str) -> Points:
+        """Return the results of an aggregate that need no lost reading. Raises UnfitStatement for a single total."""
+        if not self.by_group:
+            return points
+        if function == "integral" and self._windows:
+            self._add_following(points)
+        is_lost = self._touch(points)
+        for lost, own in self._of_groups(points):
+            if function == "last":
+                is_lost[own] &= points.times[own] < lost.ends[-1]
+            elif function == "min":
+                is_lost[own] &= points.values.numbers[own] > lost.least
+            elif function == "max":
+                is_lost[own] &= points.values.numbers[own] < lost.greatest
+        points = points.where(~is_lost)
+        if not self._windows:
+            for group in points.groups.tolist():
+                self.by_group.pop(group, None)
+            self.refuse_any(function)
+        return points
+
+    def refuse_any(self, function: str) -> None:
+        """Raise UnfitStatement if any group lacks readings."""
+        of_all = Lost(self._grid)
+        for lost in self.by_group.values():
+            of_all.absorb(lost)
+        if of_all:
+            raise UnfitStatement(of_all.refusal(function))
+
+    def unfilled(self, points: Points, values: Values, filled: Values) -> Values:
+        """Return the `filled` values of some points. A lost window keeps its gap, or `count` would call it 0."""
+        if not self.by_group or filled is values:
+            return filled
+        is_kept = values.is_known | ~self._touch(points)
+        return filled[is_kept].spread(np.flatnonzero(is_kept), len(points))
+
+    def _add_following(self, points: Points) -> None:
+        """Add each window whose previous reading may be lost, for a function that draws a line from that reading."""
+        labels = self._windows.starts_of(points.times)
+        for lost, own in self._of_groups(points):
+            ascending = np.sort(labels[own])
+            at = ascending.searchsorted(lost.ends)
+            following = ascending[at[at < len(ascending)]]
+            lost.add(following, following + 1)
+
+    def _touch(self, points: Points) -> Mask:
+        labels = self._windows.starts_of(points.times)
+        is_touched = np.zeros(len(points), np.bool_)
+        for lost, own in self._of_groups(points):
+            is_touched[own] = lost.touches(labels[own])
+        return is_touched
+
+    def _of_groups(self, points: Points) -> Iterator[tuple[Lost, slice]]:
+        """Yield what each group lacks, with the place of its points."""
+        begins = np.flatnonzero(begins_run(points.groups)).tolist()
+        for begin, end in zip(begins, [*begins[1:], len(points)], strict=False):
+            if lost := self.by_group.get(points.groups.item(begin)):
+                yield lost, slice(begin, end)
