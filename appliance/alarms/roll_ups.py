@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from appliance.alarms.complete_windows import WINDOWS_MAX, Found, WatchedRollUp, complete_windows
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.offline import offline_signs, offline_sources
 from appliance.devices.quantities import series_kind
@@ -20,6 +19,7 @@ from appliance.replication.parts import NodeParts
 from appliance.replication.retention.watched_roll_ups import rules_on_roll_ups
 from appliance.replication.scheduler import SLACK_NS, Event
 from appliance.state import StateMachine
+from appliance.state.retention.complete_windows import WINDOWS_MAX, Found, WatchedRollUp, complete_windows
 from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import SECOND_NS, TIME_MIN
 from appliance.tsdb.encoding.series_keys import Names

@@ -9,10 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from appliance import features
-from appliance.alarms import complete_windows, roll_ups
+from appliance.alarms import roll_ups
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction, delete_correction
+from appliance.state.retention import complete_windows
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster
@@ -136,6 +137,15 @@ def test_a_change_that_stays_fires_with_the_window_after_it(made, restarts: bool
         made.restart(1)
     site.run_to(2 * WIDTH_S + 120)
     assert site.fired() == [12]
+
+
+def test_the_last_sample_of_a_burst_does_not_hold_through_the_pause(made) -> None:
+    site = Site(made, WARM)
+    starts = [(site.zero_s + second) * SECOND_NS for second in range(-1_800, 0, 120)]
+    times = [start + number * SECOND_NS // 100 for start in starts for number in range(100)]
+    site.submit(write(times, ([4.0] * 99 + [14.0]) * len(starts), "s", "m"))
+    site.run_to(120)
+    assert (site.fired(), site.state.alarms.value_of(site.instance(), 0)) == ([], pytest.approx(4.1))
 
 
 def test_late_changes_count_although_their_window_was_evaluated(made) -> None:

@@ -179,6 +179,7 @@ def test_a_backlog_has_the_effect_of_its_readings_one_by_one(seed: int) -> None:
         HOT,
         replace(HOT, name="now", for_ns=0),
         Rule("text", "*", "t", Condition.IS_NOT, for_ns=MINUTE, text="ok"),
+        Rule("state", "*", "t", Condition.IS, for_ns=MINUTE, text="bad", number=90.0),
     )
     whole, single = Home(*rules), Home(*rules)
     rng = random.Random(seed)

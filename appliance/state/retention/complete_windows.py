@@ -19,17 +19,19 @@ from appliance.state.operations import encode_columns
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times, concatenate, value_type_in, without_nan
-from appliance.tsdb.query.caveats import Caveats
-from appliance.tsdb.query.held import EMPTY_WINDOWS_MAX, intervals_ns, time_mean_steps
+from appliance.tsdb.query.held import intervals_ns
+from appliance.tsdb.query.one_series import SeriesQuery
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.silences import held_until_silent
-from appliance.tsdb.query.spec import SeriesKind
+from appliance.tsdb.query.spec import Aggregation, QuerySpec, SeriesKind
 from appliance.tsdb.series.view import SeriesView
 from raftberry.internal.v1 import command_pb2
 
 WINDOWS_MAX: Final = 4_000
 """The most stored windows that one instance evaluates in one entry."""
+
+CHART_WINDOWS_MAX: Final = 100_000
+"""The windows of one query for means. Longer pauses between the readings are skipped."""
 
 RECENT_READINGS: Final = 17
 """The newest readings, whose median interval is the usual one."""
@@ -205,22 +207,26 @@ def _chart_means(
 
     filled: the windows that have readings.
     """
-    kind, grid = watched.kind, watched.windows.grid()
-    readings = SeriesReader(watched.readings, store, offline_signs=kind.offline_signs)
-    span_ns = EMPTY_WINDOWS_MAX // 2 * usual_ns(watched.width)
+    names, grid = (watched.raw.sensor, watched.raw.metric), watched.windows.grid()
+    span_ns = CHART_WINDOWS_MAX * usual_ns(watched.width)
     while start < end:
         stop = end if end - start <= span_ns else watched.windows.begin_of(start + span_ns)
-        held = held_until_silent(
-            readings,
-            start,
-            stop - 1,
-            stop,
-            Caveats(start, stop - 1, 0),
-            is_power=kind.is_power,
-            is_state=kind.is_state,
-            is_signal=kind.is_signal,
-            grid=grid,
+        # What came after the span, or did not come, must not end the value that holds in it.
+        spec = QuerySpec(
+            *names,
+            start=start,
+            end=stop,
+            now=stop,
+            aggregations=(Aggregation.TIME_MEAN,),
+            step_ns=grid.step_ns,
+            calendar=grid.calendar,
+            as_chart=True,
+            kinds={names: watched.kind},
         )
-        if means := time_mean_steps(held, grid, start, stop):
-            yield without_nan(means)
+        is_wanted = np.ones(1, np.bool_)
+        for result in SeriesQuery(SeriesReader(watched.readings, store), spec, grid, None).results():
+            means = result[Aggregation.TIME_MEAN]
+            is_wanted = np.append(is_wanted[-1], np.isin(means.times, filled))
+            is_taken = is_wanted[1:] | is_wanted[:-1]
+            yield without_nan(Columns(means.times[is_taken], means.values[is_taken]))
         start = int(filled[filled >= stop].min(initial=end))
