@@ -17,8 +17,8 @@ import grpc
 from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError, Unauthenticated
-from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, token_of
-from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, Token
+from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, advising_write, token_of
+from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, STREAM_WRITE, WRITE, Token
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
@@ -98,6 +98,8 @@ class GatedHandlers(grpc.GenericRpcHandler):
                 # The SDK asks for the endpoints by itself, which must not use up the rate that its program needs.
                 is_counted = method != LIST_ENDPOINTS.path
                 caller = self._access.authorize(_authorization(handler_call_details), is_counted=is_counted)
+        except Unauthenticated as error:
+            return _refusal(advising_write(error) if method in (WRITE.path, STREAM_WRITE.path) else error)
         except RaftberryError as error:
             return _refusal(error)
         _CALLER.set(caller)

@@ -80,7 +80,7 @@ def test_the_broker_tells_what_became_of_a_message(house: House) -> None:
     with Device(house.node.broker_address, "porch", login=("plug", PASSWORD)) as device:
         device.publish("garden/door", "1")
         device.publish("tele/porch/SENSOR", '{"Power": ' + PASSWORD)
-        device.publish("tele/porch/SENSOR", '{"Power": 5}')
+        device.publish("tele/porch/STATE", '{"Power": 5}')
     assert house.find("refusals", "broker", reason="rights", detail="garden/door").sender.name == "plug"
     house.find("refusals", "broker", reason="no_reading", detail="tele/porch/SENSOR: it is not valid JSON")
     arrival = house.find("arrivals", "broker", series="Power")

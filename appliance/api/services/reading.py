@@ -81,7 +81,7 @@ class ReadingService(Service):
 
     def begin_write(self, raw: bytes, context: Context, done: Done) -> None:
         caller = present_caller()
-        sender, connection = sender_of(context, caller)
+        sender, connection = sender_of(context, caller, self._node.usage)
         operation = self._conversions.convert_now(raw, caller, sender)
         if operation is None:
             self._conversions.convert_later(

@@ -10,10 +10,12 @@ from urllib.parse import unquote
 from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
+from appliance.api.access import AUTHORIZATION_KEY
 from appliance.api.calls import Context
 from appliance.limits import KIB
 from appliance.node.access.access import Caller, token_of
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, Way
+from appliance.node.status.usage import Usage
 from appliance.replication.writes.senders import Connection
 from raftberry.v1 import reading_pb2
 
@@ -32,12 +34,13 @@ _REASONS: Final = {
 }
 
 
-def sender_of(call: Context, caller: Caller) -> tuple[Sender, Connection | None]:
+def sender_of(call: Context, caller: Caller, usage: Usage) -> tuple[Sender, Connection | None]:
     """Return the sender of a call, and its connection for group commit. The local socket has no connection.
 
     Writes without a connection are delayed only by the write budget.
     """
-    return _origin(token_of(caller), call.peer())
+    name = token_of(caller) or usage.name_of(str(dict(call.invocation_metadata()).get(AUTHORIZATION_KEY, "")))
+    return _origin(name, call.peer())
 
 
 def note_write(arrivals: Arrivals, sender: Sender, raw: bytes) -> None:

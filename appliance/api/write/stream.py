@@ -55,7 +55,7 @@ class StreamWriter:
         self._call = call
         self._fail = fail
         self._caller = present_caller()
-        self._sender, self._connection = sender_of(call, self._caller)
+        self._sender, self._connection = sender_of(call, self._caller, node.usage)
         self._in_flight: deque[_PendingWrite] = deque()
         self._in_flight_bytes = 0
         self._is_reading = False

@@ -59,7 +59,15 @@ def _arrival_rows(response: cluster_pb2.ListArrivalsResponse, *, is_refused_only
         rows += [_row(report.node, each, each.reason, each.detail) for each in report.refusals]
         for each in () if is_refused_only else report.arrivals:
             series = ", ".join(f"{one.sensor}/{one.metric}" for one in each.series)
-            rows.append(_row(report.node, each, "wrote" if each.count else "connected", series))
+            rows.append(
+                _row(
+                    report.node,
+                    each,
+                    "wrote" if each.count else "connected",
+                    series,
+                    each.last_write_unix_nano,
+                )
+            )
     return [row for _, row in sorted(rows, key=lambda timed: timed[0])]
 
 
@@ -68,11 +76,16 @@ def _sender_fields(sender: cluster_pb2.Sender) -> Row:
 
 
 def _row(
-    node: str, entry: cluster_pb2.Arrival | cluster_pb2.RefusedSender, result: str, detail: str
+    node: str,
+    entry: cluster_pb2.Arrival | cluster_pb2.RefusedSender,
+    result: str,
+    detail: str,
+    time_ns: int = 0,
 ) -> tuple[int, Row]:
-    """Return (time for sorting, table row) for a sender's last write or refusal."""
-    return entry.last_unix_nano, {
-        "time": Instant(entry.last_unix_nano),
+    """Return (time for sorting, table row) for a sender's last write, contact or refusal. time_ns: that of a write."""
+    time_ns = time_ns or entry.last_unix_nano
+    return time_ns, {
+        "time": Instant(time_ns),
         "node": node,
         **_sender_fields(entry.sender),
         "count": entry.count,

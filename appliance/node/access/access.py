@@ -40,6 +40,12 @@ _HOW: Final = (
 )
 
 
+def advising_write(error: Unauthenticated) -> Unauthenticated:
+    """Return the refusal of a token with the advice that fits a write."""
+    how = "on a node, `sudo raftberry token create NAME --write '*'` makes one that may write all"
+    return Unauthenticated(error.message.replace(_HOW, how))
+
+
 class Caller(Protocol):
     """The sender of a request. The checks raise PermissionDenied, which says what right is missing."""
 

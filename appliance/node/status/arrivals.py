@@ -1,7 +1,7 @@
 """The record of who last wrote to this node, and of who was refused and why.
 
-Invariant: it is in memory only, and bounded in entries and in the length of each text. It holds no password, token or
-payload. A write of a known sender costs one look-up. Loop thread only.
+Invariant: it is in memory only, and bounded in entries and in the length of each text. It holds no password or
+token, and of payloads only a line that does not parse. A write of a known sender costs one look-up. Loop thread only.
 """
 
 from __future__ import annotations
@@ -35,6 +35,9 @@ HEAVIEST_LISTED_MAX: Final = 10
 SERIES_MAX: Final = 4
 """The series that are kept as examples for each sender."""
 
+TOPICS_MAX: Final = 4
+"""The topics that are kept for each sender and kind of refusal, so that one sender cannot fill the list."""
+
 SAMPLES_PER_SECOND_MAX: Final = 50
 """The writes in a second whose series names are sampled, which bounds the cost. A sender gets one a second.
 
@@ -45,6 +48,11 @@ NAME_CHARACTERS_MAX: Final = 200
 DETAIL_CHARACTERS_MAX: Final = 300
 
 _SECRET: Final = re.compile(rf"({TOKEN_PREFIX}|{INVITE_PREFIX})[\w-]+")
+
+_TOKEN_ADVICE: Final = re.compile(
+    r"`(sudo raftberry token create NAME --(?:read|write) (?:'[^'`]*'|[\w./-]+))`"
+)
+"""The advice in an error about a token. An error also quotes the sender, so no other command is taken from it."""
 
 Key = TypeVar("Key")
 
@@ -77,6 +85,9 @@ class Reason(StrEnum):
     WRONG_TIME = auto()
 
 
+_OF_TOPICS: Final = (Reason.RIGHTS, Reason.NO_READING)
+
+
 class Sender(NamedTuple):
     way: Way
     name: str = ""
@@ -95,12 +106,13 @@ class Sender(NamedTuple):
 
 
 class ArrivalEntry(Struct):
-    """The writes of one sender, or its refusals of one kind."""
+    """The writes of one sender."""
 
     first_ns: int
     last_ns: int
     count: int = 0
-    detail: str = ""
+    written_ns: int = 0
+    contact_ns: int = 0
     series: tuple[tuple[str, str], ...] = ()
     sampled_s: int = -1
     wear: SenderWear = field(default_factory=SenderWear)
@@ -110,6 +122,20 @@ class ArrivalEntry(Struct):
     def add_series(self, series: Iterable[tuple[str, str]]) -> None:
         """Add series to the sender's examples, keeping the SERIES_MAX most recent distinct ones."""
         self.series = tuple(dict.fromkeys((*islice(series, SERIES_MAX), *self.series)))[:SERIES_MAX]
+
+
+class _Refusal(Struct, frozen=True):
+    last_ns: int
+    count: int
+    detail: str
+    command: str
+
+
+class _Refusals(Struct):
+    """The refusals of one sender and kind, the newest last. Those that concern no single topic are under ""."""
+
+    last_ns: int = 0
+    by_topic: dict[str, _Refusal] = field(default_factory=dict)
 
 
 class _CommitCharge(NamedTuple):
@@ -130,20 +156,21 @@ class Arrivals:
         self._log_index = log_index
         self._charge = _CommitCharge(-1, SenderWear(), -1)
         self._senders: dict[Sender, ArrivalEntry] = {}
-        self._refusals: dict[tuple[Sender, Reason], ArrivalEntry] = {}
+        self._refusals: dict[tuple[Sender, Reason], _Refusals] = {}
         self._sampled_s = -1
         self._sample_count = 0
 
     def note_contact(self, sender: Sender) -> None:
         """Record that a sender was admitted, without counting a write."""
-        self._entry(self._senders, sender)
+        entry = self._entry(sender)
+        entry.contact_ns = entry.last_ns
 
     def note_stored(self, sender: Sender, size_bytes: int, *, is_logged: bool = False) -> ArrivalEntry:
         """Add bytes to a sender's estimated disk wear, and perhaps the cost of a commit. Return the sender's entry.
 
         is_logged: the write is in the log already, and does not wait for the next entry.
         """
-        entry = self._entry(self._senders, sender)
+        entry = self._entry(sender)
         index = self._log_index() + (0 if is_logged else 1)
         entry.wear.add(entry.last_ns, size_bytes)
         if index != entry.log_index:
@@ -178,6 +205,7 @@ class Arrivals:
         """
         entry = self.note_stored(sender, size_bytes, is_logged=is_logged)
         entry.count += 1
+        entry.written_ns = entry.last_ns
         second = entry.last_ns // SECOND_NS
         if entry.sampled_s == second:
             return None
@@ -191,11 +219,28 @@ class Arrivals:
         entry.sampled_s = second
         return entry
 
-    def note_refusal(self, sender: Sender, reason: Reason, detail: str) -> None:
-        """Count a refusal. `detail` is for a person, and must quote no password and no payload."""
-        entry = self._entry(self._refusals, (sender, reason))
-        entry.count += 1
-        entry.detail = shown(detail, DETAIL_CHARACTERS_MAX)
+    def note_refusal(
+        self, sender: Sender, reason: Reason, detail: str, *, topic: str = "", command: str = ""
+    ) -> None:
+        """Count a refusal. `detail` is for a person, and must quote no password. command: the one that it advises."""
+        if (refusals := self._refusals.get((sender, reason))) is None:
+            _make_room(self._refusals)
+            refusals = self._refusals[sender, reason] = _Refusals()
+        refusals.last_ns = self._wall_ns()
+        topic = topic[:NAME_CHARACTERS_MAX]
+        earlier = refusals.by_topic.pop(topic, None)
+        if len(refusals.by_topic) >= TOPICS_MAX:
+            del refusals.by_topic[next(iter(refusals.by_topic))]
+        count = earlier.count + 1 if earlier else 1
+        refusals.by_topic[topic] = _Refusal(
+            refusals.last_ns, count, shown(detail, DETAIL_CHARACTERS_MAX), command
+        )
+
+    def note_topic_stored(self, sender: Sender, topic: str) -> None:
+        """End the refusals of a sender's topic, which has just given a reading."""
+        for reason in _OF_TOPICS:
+            if refusals := self._refusals.get((sender, reason)):
+                refusals.by_topic.pop(topic[:NAME_CHARACTERS_MAX], None)
 
     def forget_refusal(self, sender: Sender, reason: Reason) -> None:
         self._refusals.pop((sender, reason), None)
@@ -211,33 +256,47 @@ class Arrivals:
                 first_unix_nano=entry.first_ns,
                 last_unix_nano=entry.last_ns,
                 count=entry.count,
+                last_write_unix_nano=entry.written_ns,
+                last_contact_unix_nano=entry.contact_ns,
             )
             for sensor, metric in entry.series:
                 arrival.series.add(sensor=shown(sensor), metric=shown(metric))
-        for (sender, reason), entry in _latest(self._refusals, LISTED_MAX):
+        refusals = (
+            (sender, reason, topic, refusal)
+            for (sender, reason), own in self._refusals.items()
+            for topic, refusal in own.by_topic.items()
+        )
+        for sender, reason, topic, refusal in heapq.nlargest(
+            LISTED_MAX, refusals, key=lambda listed: listed[-1].last_ns
+        ):
+            advice = _TOKEN_ADVICE.search(refusal.detail)
             report.refusals.add(
                 sender=_message(sender),
-                last_unix_nano=entry.last_ns,
-                count=entry.count,
+                last_unix_nano=refusal.last_ns,
+                count=refusal.count,
                 reason=reason,
-                detail=entry.detail,
+                detail=refusal.detail,
+                topic=shown(topic),
+                command=refusal.command or (advice[1] if advice else ""),
             )
         for sender, size_bytes in self.heaviest(HEAVIEST_LISTED_MAX):
             report.heaviest.add(sender=_message(sender), last_hour_bytes=size_bytes)
         return report
 
-    def _entry(self, entries: dict[Key, ArrivalEntry], key: Key) -> ArrivalEntry:
+    def _entry(self, sender: Sender) -> ArrivalEntry:
         now_ns = self._wall_ns()
-        entry = entries.get(key)
+        entry = self._senders.get(sender)
         if entry is None:
-            if len(entries) >= ENTRIES_MAX:
-                for old in sorted(entries, key=lambda entry_key: entries[entry_key].last_ns)[
-                    : ENTRIES_MAX // 10
-                ]:
-                    del entries[old]
-            entry = entries[key] = ArrivalEntry(now_ns, now_ns)
+            _make_room(self._senders)
+            entry = self._senders[sender] = ArrivalEntry(now_ns, now_ns)
         entry.last_ns = now_ns
         return entry
+
+
+def _make_room(entries: dict[Key, ArrivalEntry] | dict[Key, _Refusals]) -> None:
+    if len(entries) >= ENTRIES_MAX:
+        for old in sorted(entries, key=lambda key: entries[key].last_ns)[: ENTRIES_MAX // 10]:
+            del entries[old]
 
 
 def mqtt_sender(user: str, client_id: str, address: str) -> Sender:

@@ -71,7 +71,7 @@ class Usage:
         if not authorization:
             return ""
         known = self._table().by_hash
-        digest = hash_bearer(authorization.partition(" ")[2].strip())
+        digest = _digest(authorization)
         if (record := known.get(digest)) is None:
             return ""
         if (use := self._tokens.get(digest)) is None:
@@ -83,8 +83,13 @@ class Usage:
         use.agent = agent[:AGENT_CHARACTERS_MAX]
         return record.name
 
+    def name_of(self, authorization: str) -> str:
+        """Return the name of the token in `Bearer TOKEN`, or "". It tells senders apart where none needs a token."""
+        record = self._table().by_hash.get(_digest(authorization)) if authorization else None
+        return record.name if record else ""
+
     def note_refusal(self, name: str, detail: str) -> None:
-        """Record why a request with the token of this name was refused. `detail` must quote no payload."""
+        """Record why a request with the token of this name was refused. `detail` must quote no password."""
         if (record := self._table().tokens.get(name)) is not None:
             now_ns = self._clock.monotonic_ns()
             use = self._tokens.setdefault(record.hash, _TokenUse(now_ns))
@@ -135,6 +140,10 @@ class Usage:
         for token, address in list(bound)[:SENSORS_NAMED_MAX]:
             report.bound_sensors.append(f"{token or 'a program'} at {_shown_address(address)}")
         return report
+
+
+def _digest(authorization: str) -> bytes:
+    return hash_bearer(authorization.partition(" ")[2].strip())
 
 
 def _knows_others(sensor: _Sensor, use: _SensorUse) -> bool:

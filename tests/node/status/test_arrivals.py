@@ -14,6 +14,7 @@ from appliance.node.status.arrivals import (
     ENTRIES_MAX,
     LISTED_MAX,
     SAMPLES_PER_SECOND_MAX,
+    TOPICS_MAX,
     Arrivals,
     Reason,
     Sender,
@@ -94,3 +95,12 @@ async def test_reports_come_from_the_peers_that_answer() -> None:
     response = await asyncio.wait_for(nodes[1].gather(0.01), 60)
     assert [each.arrivals[0].sender.name for each in response.nodes] == ["at asking", "at new"]
     assert response.silent_peers == ["old", "down"]
+
+
+def test_the_refusals_of_a_sender_are_kept_for_its_last_topics_until_each_gives_a_reading() -> None:
+    arrivals, sender = Arrivals(), Sender(Way.BROKER, "bridge")
+    for number in range(TOPICS_MAX + 1):
+        arrivals.note_refusal(sender, Reason.NO_READING, "it is not valid JSON", topic=f"t{number}")
+    arrivals.note_topic_stored(sender, "t1")
+    topics = {refusal.topic for refusal in arrivals.report().refusals}
+    assert topics == {f"t{number}" for number in range(2, TOPICS_MAX + 1)}

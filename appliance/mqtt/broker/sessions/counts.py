@@ -122,10 +122,13 @@ class BrokerCounts(Struct):
         """Count a refusal, and keep it as the latest example of its kind. With a sender, also note it in `arrivals`."""
         if sender is not None:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
+            command = ""
             if refusal is Refusal.NOT_AUTHORIZED and (is_subscription or not is_reserved(detail)):
                 command = shell_command("sudo raftberry mqtt user set", sender.name, options=["--all-topics"])
                 text += f"; change the topic, or the user's filters: `{command}` allows all topics"
-            self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)
+            topic = detail if refusal is Refusal.NOT_AUTHORIZED else ""
+            reason = _REASONS.get(refusal, Reason.LIMIT)
+            self.arrivals.note_refusal(sender, reason, text, topic=topic, command=command)
         self.refusals[refusal] += 1
         self._last[refusal] = (client_id[:EXAMPLE_CHARACTERS_MAX], detail[:EXAMPLE_CHARACTERS_MAX])
 

@@ -63,7 +63,7 @@ function existingLogin(id, names, placeholder) {
 /** @param {{ id: string, program: Program }} props */
 export function Guide({ id, program }) {
   const isMqtt = program.way === "broker";
-  const names = useAnswer(isMqtt ? userNames : tokenNames, [], { every_ms: (found) => (found ? 0 : POLL_MS) });
+  const names = useAnswer(isMqtt ? userNames : tokenNames);
   // It is null while the owner makes another login.
   const [chosen, choose] = useState(/** @type {Login | null | undefined} */ (undefined));
   const placeholder = isMqtt ? "YOUR_PASSWORD" : "YOUR_TOKEN";

@@ -8,7 +8,7 @@ import { Button, Card, ErrorLine, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { warningsOf } from "../ui/warnings.js";
 import { splitAddress } from "./addresses.js";
-import { ArrivalList, POLL_MS, useArrivals, useSender } from "./arrivals.js";
+import { ArrivalList, useArrivals, useSender } from "./arrivals.js";
 import { PROGRAMS } from "./programs.js";
 
 /** @import { Proto } from "#api" */
@@ -24,7 +24,7 @@ const checkHost = (text) => !/^([\w.-]+|\[[\da-f:]+\])$/i.test(text.trim()) && "
 export function SourceGuide() {
   const only = useSender("source");
   const ask = () => call("MqttService/GetMqttSource");
-  const { answer: stored, error, reload } = useAnswer(ask, [], { every_ms: (found) => (found ? 0 : POLL_MS) });
+  const { answer: stored, error, reload } = useAnswer(ask);
   return html`<${Card} title="1. Name your broker">
       <p>The cluster reads your broker as one more client. No device needs a change.</p>
       ${stored && html`<${SourceForm} key=${stored.index} stored=${stored} onChange=${reload} />`}

@@ -40,7 +40,7 @@ def test_a_message_outside_the_filters_has_no_effect(rig: Rig, version: int, rea
 )
 def test_a_refused_topic_is_shown_with_a_remedy_if_one_exists(rig, monkeypatch, action, topic, has_remedy):
     shown: list[str] = []
-    monkeypatch.setattr(type(rig.counts.arrivals), "note_refusal", lambda *call: shown.append(call[-1]))
+    monkeypatch.setattr(type(rig.counts.arrivals), "note_refusal", lambda *call, **_: shown.append(call[-1]))
     getattr(rig.connect("c", version=4, user="wall"), action)(topic)
     assert topic in shown[0]
     assert ("sudo raftberry mqtt user set wall --all-topics" in shown[0]) is has_remedy
