@@ -28,7 +28,6 @@ import { View } from "./view.js";
  */
 
 const HOUR = 3600e3;
-const RETRY_MS = 30_000;
 const NEWEST_SHOWN = 12;
 const KEY_HELP = "Arrow keys move, plus and minus zoom, A shows all, L follows. The statistics are below.";
 
@@ -117,7 +116,7 @@ function Charts({ parameters, first }) {
     return found;
   }
   /** @param {Chart | null} [found] */
-  const every_ms = (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? RETRY_MS) : 0);
+  const every_ms = (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? 0) : 0);
   const inputs = [address, changeCount, withStruck];
   const { answer: chart, error, isCurrent, reload } = useAnswer(refresh, inputs, { every_ms });
   useListener(document, "corrections", reload);

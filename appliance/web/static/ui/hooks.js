@@ -2,9 +2,16 @@
 
 import { useLayoutEffect, useReducer, useRef, useState } from "./preact.js";
 
+const RETRY_MS_MIN = 2000;
+const RETRY_MS_MAX = 30_000;
+
+/** Return whether the node has refused the request itself, so that asking again is useless. @param {unknown} error */
+const isFinal = (error) => [400, 401, 403, 404, 409, 413].includes(Object(error).status);
+
 /**
  * Ask the node now, and again when one of `inputs` changes. The last answer stays until the next one is there, and an
  * answer that a newer request has overtaken is dropped. `isCurrent` is false while the outcome is of earlier inputs.
+ * A failure keeps only an answer to the same inputs, and the node is asked again, with a growing delay.
  * @template T
  * @param {() => Promise<T>} ask
  * @param {unknown[]} inputs
@@ -14,11 +21,12 @@ import { useLayoutEffect, useReducer, useRef, useState } from "./preact.js";
 export function useAnswer(ask, inputs = [], options = {}) {
   const key = JSON.stringify(inputs);
   const [outcome, setOutcome] = useState(/** @type {{ answer?: T, error?: Error, key?: string }} */ ({}));
-  const latest = useLatest({ ask, key, answer: outcome.answer, ...options });
+  const latest = useLatest({ ask, key, outcome, ...options });
   const [requests] = useState(() => {
     let count = 0;
     let timer = 0;
     let isEnded = false;
+    let retry_ms = 0;
     const cancel = () => {
       clearTimeout(timer);
       count += 1;
@@ -27,18 +35,22 @@ export function useAnswer(ask, inputs = [], options = {}) {
     /** @param {T} [answer] */
     function repeat(answer) {
       const { every_ms } = latest.current;
-      const pause_ms = typeof every_ms === "function" ? every_ms(answer) : every_ms;
+      const usual_ms = typeof every_ms === "function" ? every_ms(answer) : every_ms;
+      const pause_ms = Math.min(usual_ms || retry_ms, retry_ms || Infinity);
       if (pause_ms) timer = setTimeout(() => (document.hidden ? repeat(answer) : now()), pause_ms);
     }
     async function now() {
       if (isEnded) return;
       const mine = cancel();
       const { ask, key } = latest.current;
+      const kept = () => (latest.current.outcome.key === key ? latest.current.outcome.answer : undefined);
       const found = await ask().then(
-        (answer) => ({ answer, key }),
-        (error) => ({ answer: latest.current.answer, error, key }),
+        (answer) => ({ answer, error: undefined, key }),
+        (error) => ({ answer: kept(), error, key }),
       );
       if (mine !== count) return;
+      const mayPass = found.error && !isFinal(found.error);
+      retry_ms = mayPass ? Math.min(Math.max(2 * retry_ms, RETRY_MS_MIN), RETRY_MS_MAX) : 0;
       setOutcome(found);
       repeat(found.answer);
     }
