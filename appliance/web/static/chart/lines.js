@@ -27,7 +27,6 @@ import { EARLIER } from "./bars.js";
 
 const SPARSE_POINTS = 80;
 const READING_DIGITS = 7;
-const UNEVEN_FACTOR = 4;
 
 /** @param {Drawn[]} drawn @returns {Panel} */
 export function linePanel(drawn) {
@@ -95,11 +94,12 @@ function columnsOf(drawn) {
       label: answer.title,
       colour,
       marksLonePoints: true,
-      isStepped: answer.kind === "state" || isSwitch(answer) || isUneven(answer),
+      // A reading holds until the next one, as it does for the mean. A slope would show values that never were.
+      isStepped: !answer.step_ms || answer.kind === "state" || isSwitch(answer),
     };
     if (earlier) {
       const behind = drawn.length === 1 ? { colour: EARLIER } : { isDashed: true, width: 1 };
-      series.push({ ...line, ...behind, isStepped: line.isStepped || isUneven(earlier.same), points: false });
+      series.push({ ...line, ...behind, isStepped: line.isStepped || !earlier.same.step_ms, points: false });
       data.push(times.map((time) => earlier.points.get(time)));
     }
     if (answer.step_ms !== 0 && !answer.rms) {
@@ -140,13 +140,4 @@ function pointsOf({ times_ms: times, gaps_ms: gaps, opening, held_until_ms: unti
   const last = Math.max(...points.keys());
   if (until && until > last) points.set(until, points.get(last));
   return points;
-}
-
-/** Tell whether a sensor reports on change. A slope between its readings would show what never was. @param {ChartAnswer} answer */
-function isUneven({ times_ms, gaps_ms, step_ms, opening }) {
-  const times = opening ? [opening[0], ...times_ms] : times_ms;
-  const distances = times.slice(1).map((time, place) => time - times[place]);
-  const held = distances.filter((_, place) => !gaps_ms.some((gap) => times[place] < gap && gap < times[place + 1]));
-  const usual = [...held].sort((a, b) => a - b)[held.length >> 2];
-  return !step_ms && held.some((distance) => distance > UNEVEN_FACTOR * usual);
 }

@@ -1,5 +1,7 @@
 // Why a chart shows less than one would think.
 
+import * as format from "../format.js";
+
 /** @import { ChartAnswer } from "#api" */
 
 /** @param {ChartAnswer[]} answers */
@@ -40,7 +42,7 @@ function remarkOn({ sensor, metric, title: name, exists, step_ms, times_ms, left
   if (!left_out_count) return "";
   if (step_ms)
     return `${name}: ${left_out_count === 1 ? "1 window holds" : `${left_out_count} windows hold`} infinite readings and ${left_out_count === 1 ? "is" : "are"} left out.`;
-  return `${name}: ${left_out_count === 1 ? "1 reading is" : `${left_out_count} readings are`} NaN or infinite and left out.`;
+  return `${name}: ${format.counted(left_out_count, "reading is", "readings are")} NaN or infinite and left out.`;
 }
 
 /** @param {ChartAnswer} answer */
