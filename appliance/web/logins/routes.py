@@ -130,7 +130,10 @@ def _obstacle(request: Request, sessions: Sessions) -> str:
 
 
 async def post_session(request: Request) -> Response:
-    """Answer POST /api/v1/session: log in with {"link": SECRET} or {"token": TOKEN}, and set the cookie."""
+    """Answer POST /api/v1/session: log in with {"link": SECRET} or {"token": TOKEN}, and set the cookie.
+
+    An owner's browser takes a link that may only read only with ?give_up_owner. Otherwise the link stays unused.
+    """
     sessions: Sessions = request.app.state.sessions
     try:
         kind, secret = _secret_of(await read_body(request, BODY_BYTES_MAX))
@@ -139,6 +142,9 @@ async def post_session(request: Request) -> Response:
     response = _answer(sessions)
     try:
         if kind == "link":
+            keeps_owner = sessions.is_owner(request) and "give_up_owner" not in request.query_params
+            if keeps_owner and (await sessions.logins.find_link(secret)).read_only:
+                return JsonResponse({"error": "this link would end the owner's login of this browser"}, 409)
             browser = describe_browser(request.headers.get("user-agent", ""))
             cookie = await sessions.logins.redeem(
                 secret, browser=browser, replaces=sessions.login(request), page_key=page_key_of(request)

@@ -5,7 +5,7 @@ import * as format from "./format.js";
 import { Icon } from "./icons.js";
 import { useLive } from "./live.js";
 import { logOut } from "./login.js";
-import { isLocked, isOwner, session } from "./session.js";
+import { isLocked, isOwner, loginCommand, session } from "./session.js";
 import { useListener } from "./ui/hooks.js";
 import { Menu } from "./ui/menu.js";
 import { html, useState } from "./ui/preact.js";
@@ -105,6 +105,7 @@ export function LostNode({ route }) {
   return html`<p class="notice lost-node" role="status">
     <strong>${live.own} has not answered since ${format.since(live.heard_ms || live.opened_ms)}.</strong>
     ${" This page is not up to date."}${links.length > 0 && html`${" Open it on "}${links}.`}
+    ${links.length > 0 && session.login_id && html`${" You need a new login there: run "}<code>${loginCommand()}</code> on that node.`}
   </p>`;
 }
 

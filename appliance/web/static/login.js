@@ -2,6 +2,7 @@
 
 import { post } from "./call.js";
 import { fetchAsPage, isOwner, loginCommand, refreshSession, session } from "./session.js";
+import { confirm } from "./ui/dialogs.js";
 import { Copyable, ErrorLine, toast } from "./ui/parts.js";
 import { html, useState } from "./ui/preact.js";
 
@@ -23,12 +24,27 @@ export async function followLoginLink() {
   if (!found) return;
   // The secret leaves the address bar and the history before anything else happens.
   history.replaceState(null, "", found[2] ? `#/wall?${found[2]}` : "#/home");
-  refusal = await post("/api/v1/session", { link: found[1] }).then(
+  refusal = await redeem(found[1]).then(
     () => "",
     (/** @type {CallError} */ { status, message }) =>
       status === 401 ? LINK_IS_OVER : `The link could not be used. Open it again. (${message})`,
   );
   if (refusal) history.replaceState(null, "", "#/login");
+}
+
+/** Use a link. An owner is asked before a link that may only look takes the place of that login. @param {string} link */
+async function redeem(link) {
+  try {
+    await post("/api/v1/session", { link });
+  } catch (failure) {
+    if (/** @type {CallError} */ (failure).status !== 409) throw failure;
+    await refreshSession();
+    const text =
+      `This link may only look. It ends the owner's login of this browser, and only “${loginCommand()}” on a node ` +
+      "brings that back. Cancel shows you the same page, and leaves the link for the display.";
+    if (await confirm("Make this browser a display?", text, { action: "End the owner's login" }))
+      await post("/api/v1/session?give_up_owner", { link });
+  }
 }
 
 export async function logOut() {
@@ -46,7 +62,7 @@ export const LoginPage = () =>
     <h1>${session.obstacle ? "This node has a problem" : "Log in"}</h1>
     ${refusal && html`<${ErrorLine} error=${refusal} />`}
     ${session.obstacle ? html`<p>${session.obstacle}</p>` : html`<${LoginSteps} />`}
-    ${session.required && html`<${TokenForm} />`}
+    ${session.required && !isOwner() && html`<${TokenForm} />`}
   </section>`;
 
 const LoginSteps = () =>

@@ -124,11 +124,20 @@ export const TokensSection = section(
   },
 );
 
+/** @param {Proto.Login} login */
+function describeLogin({ created_unix_nano, last_used_unix_nano }) {
+  const [began, used] = [created_unix_nano, last_used_unix_nano].map((nano) =>
+    new Date(millisecondsOf(nano)).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" }),
+  );
+  return `began ${began} · last used ${used}`;
+}
+
 /** @param {Proto.Login} login @param {string} use */
 function loginRow(login, use) {
   const isOwn = login.id === session.login_id;
-  const name = login.browser || login.name;
-  const about = [isOwn && "This browser", login.name !== name && login.name, login.read_only && "only reads", use];
+  const name = login.read_only ? login.name : login.browser || login.name;
+  const other = [login.name, login.browser].find((each) => each !== name);
+  const about = [isOwn && "This browser", other, login.read_only && "only reads", use];
   const text = isOwn
     ? `This browser is logged out. “${loginCommand()}” lets it in again.`
     : "That browser is logged out at once.";
@@ -146,7 +155,7 @@ export const LoginsSection = section(
   () => call("LoginService/ListLogins"),
   ({ logins, links }) => {
     const rows = [
-      ...logins.map((login) => loginRow(login, `last used ${day(login.last_used_unix_nano)}`)),
+      ...logins.map((login) => loginRow(login, describeLogin(login))),
       ...links.map((link) => loginRow(link, "its link was not opened yet")),
     ];
     return html`<${Items} rows=${rows} />
