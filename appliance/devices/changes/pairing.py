@@ -51,9 +51,18 @@ class Member(Struct, frozen=True, dict=True):
 
     @cached_property
     def quantity(self) -> str:
-        """The base unit, or the class where the unit says too little."""
-        unit = self.shown.unit
-        return self.shown.device_class if unit in ("", "%") else quantity_of(unit)
+        return _quantity_of(self.shown)
+
+
+def _quantity_of(series: Description) -> str:
+    """Return the base unit, or the class where the unit says too little."""
+    return series.device_class if series.unit in ("", "%") else quantity_of(series.unit)
+
+
+def likenesses(series: Description) -> set[Hashable]:
+    """Return the metric of a series, and its quantity with its kind. Two series that share one may be a pair."""
+    quantity = _quantity_of(series)
+    return {series.metric, (quantity, series.kind)} if quantity else {series.metric}
 
 
 class Pair(Struct, frozen=True):

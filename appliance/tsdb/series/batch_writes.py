@@ -241,6 +241,9 @@ def _append_single(table: SeriesTable, readings: RowReadings, part: slice) -> No
     rows, times, bits = readings.rows[part], readings.times[part], readings.bits[part]
     stats = table.stats
     table.present.before_rows(rows, times, bits)
+    is_rewrite = times <= stats.array[LAST_TIME].take(rows)
+    if np.count_nonzero(is_rewrite):
+        table.rewrites.note(rows[is_rewrite])
     stats.before_changes(rows)
     stats.head.append(rows, times, bits)
     table.reading_count += len(rows)

@@ -1,8 +1,8 @@
 """Computes the sparklines of Home (*curves*): half-hour means of the last 24 hours, and what meters counted today.
 
-Invariant: a curve is read from the store at most once per KEPT_S, however many pages show it, and again after a
-correction. Curves and charts share one queue, so that clients always have a free reader. At most CURVES_MAX curves are
-cached (0.8 MB).
+Invariant: a curve is read from the store at most once per KEPT_S, however many pages show it, and again for
+a new version of its series. Curves and charts share one queue, so that clients always have a free reader. At most
+CURVES_MAX curves are cached (0.8 MB).
 
 The means of a request's series are read together. Only what that read lacks takes a query for each series: the rises
 of meters, roll-ups, bursts, and the week of a constant.
@@ -28,7 +28,6 @@ from appliance.node.query_pool import SLOTS
 from appliance.node.reads.liveness import stopped_after_ns
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
-from appliance.tsdb.corrections import Corrections
 from appliance.tsdb.query.gaps.reporting_intervals import SilenceLimits
 from appliance.tsdb.query.many import LONG_READINGS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
@@ -36,6 +35,7 @@ from appliance.tsdb.query.window_means import WindowMeans, Windows
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.store_reads import ChartQueue, read_columns, read_reported
+from appliance.web.views.values import version_of
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000
@@ -100,7 +100,7 @@ class Curve(Struct, frozen=True):
     constant: float | None
     today: MeterToday | None
     read_s: float
-    corrections: Corrections
+    version: int
 
 
 class SeriesCurve(Struct):
@@ -129,6 +129,7 @@ class _Asked(Struct, frozen=True):
 
     name: Name
     kind: Kind
+    version: int
     begin_ms: int
     day_ms: int | None
     wants_silence_max: bool
@@ -150,11 +151,19 @@ class Curves:
 
         `day_ms` is the reader's midnight, from which meters count.
         """
-        describe = Descriptions(self._node.state).describe
-        kinds = {name: describe(*name).kind for name in names}
+        state = self._node.state
+        describe = Descriptions(state).describe
+        descriptions = {name: describe(*name) for name in names}
         asked = [
-            _Asked(name, kind, begin_ms, day_ms if kind is Kind.METER else None, len(names) == 1)
-            for name, kind in kinds.items()
+            _Asked(
+                name,
+                description.kind,
+                version_of(state, description),
+                begin_ms,
+                day_ms if description.kind is Kind.METER else None,
+                len(names) == 1,
+            )
+            for name, description in descriptions.items()
         ]
         found = self._known(asked)
         if len(found) < len(asked):
@@ -162,13 +171,13 @@ class Curves:
                 found |= await self._read_once([one for one in asked if one.name not in found])
         return [found[name] for name in names]
 
-    def is_constant(self, description: Description, value: object) -> bool:
+    def is_constant(self, description: Description, version: int, value: object) -> bool:
         """Return whether a series was constant when its cached curve was read, and still has this value.
 
         A state, a meter or a known quantity, such as the temperature that a thermostat is set to, is never a constant.
         """
         curve = self._cached.get((description.sensor, description.metric))
-        if curve is None or curve.constant is None or curve.constant != value:
+        if curve is None or curve.version != version or curve.constant is None or curve.constant != value:
             return False
         return description.kind is Kind.MEASUREMENT and not description.device_class
 
@@ -180,7 +189,7 @@ class Curves:
         curve = self._cached.get(asked.name)
         if curve is None or curve.begin_ms != asked.begin_ms or time.monotonic() - curve.read_s > KEPT_S:
             return None
-        if curve.corrections is not self._node.state.corrections.present:
+        if curve.version != asked.version:
             return None
         if asked.wants_silence_max and not curve.has_silence_max:
             return None
@@ -206,7 +215,6 @@ class Curves:
 
     async def _read(self, asked: Sequence[_Asked]) -> dict[Name, Curve]:
         """Read and cache the curves. Requests take turns at the readers, query by query."""
-        corrections = self._node.state.corrections.present
         all_means: dict[Name, WindowMeans] = {}
         curves: dict[Name, Curve] = {}
         pending = iter(asked)
@@ -216,7 +224,7 @@ class Curves:
 
         async def complete_pending() -> None:
             for one in pending:
-                curve = curves[one.name] = await self._completed(one, all_means[one.name], corrections)
+                curve = curves[one.name] = await self._completed(one, all_means[one.name])
                 self._cached.pop(one.name, None)
                 self._cached[one.name] = curve
                 if len(self._cached) > CURVES_MAX:
@@ -311,10 +319,10 @@ class Curves:
             constant=None,
             today=None,
             read_s=time.monotonic(),
-            corrections=state.corrections.present,
+            version=asked.version,
         )
 
-    async def _completed(self, asked: _Asked, found: WindowMeans, corrections: Corrections) -> Curve:
+    async def _completed(self, asked: _Asked, found: WindowMeans) -> Curve:
         """Make a series' curve from its means, and query what they lack."""
         name, begin_ms, is_meter = asked.name, asked.begin_ms, asked.kind is Kind.METER
         plain = found.means.tolist()
@@ -346,7 +354,7 @@ class Curves:
             constant=await self._constant(name, begin_ms, plain),
             today=None if asked.day_ms is None else await self._today(name, asked.day_ms, begin_ms, columns),
             read_s=time.monotonic(),
-            corrections=corrections,
+            version=asked.version,
         )
 
     async def _fill(

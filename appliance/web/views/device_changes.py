@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from functools import cache, partial
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.devices.changes.alarms import watched_by_rule, with_new_unit
+from appliance.devices.changes.pairing import likenesses
 from appliance.devices.changes.shown import Progress, shown_changes
+from appliance.devices.descriptions import Descriptions
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.web.views.names import Name
+from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
 
 
 class ConvertedLimit(Struct):
@@ -34,6 +39,49 @@ class DeviceChangeRow(Struct):
 
     is_left_behind: bool = False
     """It is the hint of a rename, as the old device shows it."""
+
+
+class JoinOffer(Struct):
+    """The values that a device first sent after it had replaced another, which has a history for them."""
+
+    device: str
+    old_device: str
+    names: list[str]
+
+
+def replacements_by_device(state: StateMachine) -> dict[str, list[DeviceChangeRecord]]:
+    """Return the finished replacements and renames by the id of their new device."""
+    found = defaultdict(list)
+    for record in state.descriptions.changes.by_id.values():
+        if record.is_done and record.old_device:
+            found[record.new_device].append(record)
+    return found
+
+
+def join_offers(
+    state: StateMachine, replacements: Sequence[DeviceChangeRecord], names: Sequence[Name], since_ns: int
+) -> list[JoinOffer]:
+    """Return an offer for each replacement that has left out an old series like one which has begun since.
+
+    names: the series of the new device. since_ns: a series that began earlier gets no offer.
+    """
+    describe = Descriptions(state).describe
+    links = {name: state.corrections.present.of_series(name).continuation for name in names}
+    continued = {link.old_names for link in links.values() if link}
+    offers = []
+    for record in replacements:
+        late = [
+            describe(*name)
+            for name, link in links.items()
+            if not link
+            and (series := state.find_series(*name) or state.find_series(*name, is_text=True))
+            and series.first_time > max(record.time_unix_nano, since_ns)
+        ]
+        left_out = {(old.sensor, old.metric) for old in record.series} - continued if late else ()
+        wanted = {likeness for name in left_out for likeness in likenesses(describe(*name))}
+        if offered := [new.name for new in late if likenesses(new) & wanted]:
+            offers.append(JoinOffer(record.new_device, record.old_device, offered))
+    return offers
 
 
 def changes_by_device(state: StateMachine, *, with_done: bool) -> dict[str, list[DeviceChangeRow]]:

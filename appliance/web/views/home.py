@@ -22,16 +22,23 @@ from appliance.names.roll_ups import rolled_from
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import StateMachine
-from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MIN, WEEK_NS
 from appliance.tsdb.series.row import Series
 from appliance.util.probe_errors import PROBES
 from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
 from appliance.web.views.catalog import Catalogs, Section, SeriesCatalog, Tiles, section_of
 from appliance.web.views.curves import AHEAD_NS, Curves
-from appliance.web.views.device_changes import DeviceChangeRow, changes_by_device
+from appliance.web.views.device_changes import (
+    DeviceChangeRow,
+    JoinOffer,
+    changes_by_device,
+    join_offers,
+    replacements_by_device,
+)
 from appliance.web.views.names import Indexes, Name
 from appliance.web.views.parameters import series_names, whole
-from appliance.web.views.values import DescribedSeries, SeriesRow, described
+from appliance.web.views.values import DescribedSeries, SeriesRow, described, version_of
+from raftberry.internal.v1.device_changes_pb2 import DeviceChangeRecord
 
 TILES_MAX: Final = 100
 """With PAGE_ROWS, the size of one page. It bounds the work of a request, and what a phone must draw."""
@@ -49,6 +56,8 @@ PINNED_MAX: Final = 60
 DEVICE_ROWS_MAX: Final = 200
 """The most series in a device's own list. The others are only counted."""
 LOW_BATTERY_PERCENT: Final = 20
+OFFERED_NS: Final = WEEK_NS
+"""How long a tile offers to join a new value to its history. The device's own list goes on offering it."""
 
 
 class HomeRow(SeriesRow, kw_only=True):
@@ -84,12 +93,17 @@ class DeviceTile(Struct):
     changes: list[DeviceChangeRow] = []
     """The hints, and the changes that are unfinished."""
 
+    offers: list[JoinOffer] = []
+    """Those of the last OFFERED_NS."""
+
 
 class HomeAnswer(Struct):
     now_ms: float
     group_count: int
     series_count: int
     hidden_count: int
+    """The number of hidden series. In a search, only those of the devices that it finds."""
+
     folded_count: int
     """The number of tiles that are folded away. 0 in a search, which finds these too."""
 
@@ -133,6 +147,7 @@ class DeviceAnswer(Struct):
     """The device without the owner's changes."""
 
     changes: list[DeviceChangeRow]
+    offers: list[JoinOffer]
     rooms: list[str]
     bytes_max: TextLimits
 
@@ -163,11 +178,14 @@ async def get_home(request: Request) -> HomeAnswer:
     if text:
         catalog = await catalogs.complete()
         is_behind, folded_count = catalogs.is_behind(catalog), 0
-        tiles = await (catalog.hidden if is_hidden else catalog.shown).where(await catalog.containing(text))
+        is_found = await catalog.containing(text)
+        hidden = await catalog.hidden.where(is_found)
+        tiles = hidden if is_hidden else await catalog.shown.where(is_found)
     else:
         lists, is_behind = await request.app.state.folding.lists()
         catalog, folded_count = lists.catalog, len(lists.folded)
-        tiles = catalog.hidden if is_hidden else lists.folded if is_folded else lists.listed
+        hidden = catalog.hidden
+        tiles = hidden if is_hidden else lists.folded if is_folded else lists.listed
     page = await _Page.of(request, catalog)
     pinned = dict.fromkeys([*catalog.names.at(catalog.pinned[:PINNED_MAX]), *own_pins])
     groups, next_offset = await page.tiles(tiles, offset, limit)
@@ -176,7 +194,7 @@ async def get_home(request: Request) -> HomeAnswer:
         now_ms=page.now_ns / MILLISECOND_NS,
         group_count=len(tiles),
         series_count=len(tiles.indexes),
-        hidden_count=len(catalog.hidden.indexes),
+        hidden_count=len(hidden.indexes),
         folded_count=folded_count,
         is_behind=is_behind,
         groups=groups,
@@ -200,6 +218,7 @@ async def get_device(request: Request) -> DeviceAnswer:
         series=await page.rows(catalog.names.at(indexes[:DEVICE_ROWS_MAX]), page.last_seen_ms(indexes)),
         automatic=page.automatic(device, indexes),
         changes=changes_by_device(page.state, with_done=True).get(device, []),
+        offers=page.offers(replacements_by_device(page.state).get(device, []), indexes, TIME_MIN),
         rooms=catalog.rooms,
         bytes_max=TextLimits(),
     )
@@ -255,17 +274,26 @@ class _Page(Struct, frozen=True):
         row_count = 0
         number = offset
         changes = changes_by_device(self.state, with_done=False)
+        replacements = replacements_by_device(self.state)
         while number < min(offset + limit, len(tiles)) and row_count < PAGE_ROWS:
             if tile := self._tile(tiles.tile(number)):
                 await self._complete(tile.series, tile.heard_ms)
                 if all(row.silence == "offline" for row in tile.series):
                     tile.offline_ms = tile.series[0].silence_since_ms
                 tile.changes = changes.get(tile.device, [])
+                if own := replacements.get(tile.device):
+                    tile.offers = self.offers(own, tiles.tile(number), self.now_ns - OFFERED_NS)
                 found.append(tile)
                 row_count += len(tile.series)
             number += 1
             await maybe_yield()
         return found, number if number < len(tiles) else None
+
+    def offers(
+        self, replacements: list[DeviceChangeRecord], indexes: Indexes, since_ns: int
+    ) -> list[JoinOffer]:
+        names = list(self.catalog.names.at(indexes[:DEVICE_ROWS_MAX])) if replacements else []
+        return join_offers(self.state, replacements, names, since_ns)
 
     async def rows(self, names: Iterable[Name], heard_ms: float | None = None) -> list[HomeRow]:
         rows = [row async for name in yielding(names) if (row := self._row(name))]
@@ -364,7 +392,8 @@ class _Page(Struct, frozen=True):
         if texts is None and (series is None or series.value_type is None):
             return None
         description = Descriptions(self.state).describe(*name)
-        row = HomeRow(**described(description), **self.alarms.of_series(name))
+        version = version_of(self.state, description)
+        row = HomeRow(**described(description), **self.alarms.of_series(name), version=version)
         if present := self.state.present_reading(series):
             row.take_number(present.time, present.value)
         # A text of the future does not hide the numbers of the present.
@@ -377,7 +406,7 @@ class _Page(Struct, frozen=True):
         if series and description.kind is Kind.METER and row.value is not UNSET:
             row.first_ms = series.first_time / MILLISECOND_NS
         row.diagnostic = section_of(description) is Section.FOLDED
-        row.is_constant = self.curves.is_constant(description, row.value)
+        row.is_constant = self.curves.is_constant(description, version, row.value)
         row.is_low = self._is_low_battery(description, row.value)
         probe = PROBES.get(description.unit)
         row.is_probe_lost = (

@@ -35,7 +35,7 @@ from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import REST_PER_WORK, Catalogs
 from appliance.web.views.names import Name, Names, NameSelection
 from appliance.web.views.parameters import series_names, whole
-from appliance.web.views.values import SeriesRow, described
+from appliance.web.views.values import SeriesRow, described, version_of
 
 PAGE_MAX: Final = 200
 
@@ -254,8 +254,10 @@ def _row(node: AnyNode, alarms: AlarmIndex, name: Name) -> ListedSeries | None:
     for is_text in (False, True):
         if is_corrected(state, name, is_text=is_text) and (own := state.find_series(*name, is_text=is_text)):
             first_time = min(first_time, state.corrections.view_of(own).first_time)
+    description = Descriptions(state).describe(*name)
     row = ListedSeries(
-        **described(Descriptions(state).describe(*name)),
+        **described(description),
+        version=version_of(state, description),
         **alarms.of_series(name),
         labels=dict(info.labels),
         reading_count=sum(one.reading_count for one in infos),

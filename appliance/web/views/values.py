@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import zlib
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, Literal
@@ -14,9 +15,11 @@ from msgspec import UNSET, Struct, UnsetType, field
 from appliance.devices.description import Description, Kind
 from appliance.errors import NotApplied
 from appliance.model import MeterKind
+from appliance.names.roll_ups import rolled_from
 from appliance.node.reads.liveness import Silence
 from appliance.node.reads.newest import is_corrected, newest
 from appliance.node.standby import AnyNode
+from appliance.state import StateMachine
 from appliance.state.results import SeriesLatest
 from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS
 from appliance.tsdb.series.row import Series
@@ -67,6 +70,9 @@ class SeriesRow(DescribedSeries, kw_only=True):
 
     thresholds: list[float]
     """The limits of its alarms, across which a page must not round its value."""
+
+    version: int
+    """See `version_of`."""
 
     silence: Literal["offline", "silent"] | None = None
     silence_since_ms: float | None = None
@@ -166,6 +172,24 @@ async def certain_silence(node: AnyNode, sensor: str, metric: str) -> Silence | 
         if (found := await node.silence_of(sensor, metric)) and found.cause != "old":
             return found
     return None
+
+
+def version_of(state: StateMachine, description: Description) -> int:
+    """Return a number that every change of a series alters, except an appended reading.
+
+    The node and the pages keep what they have computed from its readings only for one version.
+    """
+    corrections = state.corrections.present
+    source = description.sensor, rolled_from(description.metric)[0]
+    facts: list[object] = [description.kind, description.meter_kind]
+    for names in dict.fromkeys(
+        [(description.sensor, description.metric), *(link.names for link in corrections.chain(source))]
+    ):
+        facts.append([correction.id for correction in corrections.of_series(names).corrections])
+        if series := state.find_series(*names):
+            facts += series.series_ref, series.dropped_before
+            facts += state.delete_count(*names), state.rewrite_stamp(series)
+    return zlib.crc32(repr(facts).encode())
 
 
 def described(description: Description) -> dict[str, Any]:

@@ -33,6 +33,19 @@ async def test_a_curve_is_read_once_until_it_is_old(node, monkeypatch: pytest.Mo
     assert len(specs) == 3
 
 
+@pytest.mark.parametrize("count", [1, 3, 500])
+@pytest.mark.parametrize(("first_ms", "read_count"), [(1_001, 1), (1_000, 2), (0, 2)])
+async def test_a_curve_is_read_again_after_a_write_unless_that_appends(count, first_ms, read_count) -> None:
+    async with memory_node(now_ns=(BEGIN_MS + 2_000) * 1_000_000) as node:
+        await store(node, ("s", "m"), {BEGIN_MS + 1_000: 1})
+        curves = Curves(node, ChartQueue())
+        specs = spy_on_queries(node)
+        await curves.find([("s", "m")], BEGIN_MS)
+        await store(node, ("s", "m"), {BEGIN_MS + first_ms + number: 2 for number in range(count)})
+        await curves.find([("s", "m")], BEGIN_MS)
+        assert len(specs) == read_count
+
+
 async def test_the_curves_read_longest_ago_are_forgotten_first(node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CURVES_MAX", 2)
     specs = spy_on_queries(node)

@@ -8,7 +8,7 @@ import { breakable, classes } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { Curve } from "./curve.js";
 import { curveOf } from "./curves.js";
-import { Hint } from "./hint.js";
+import { Hint, JoinHint } from "./hint.js";
 import { RowWarning, Newest, useRow } from "./rows.js";
 
 /**
@@ -129,6 +129,7 @@ export function DeviceCard({ card, now_ms, onOpen, onChange }) {
     <//>
     ${values.length > 0 && html`<ul class="values">${values}</ul>`}
     ${card.changes[0] && html`<${Hint} change=${card.changes[0]} onChange=${onChange} />`}
+    ${card.offers?.[0] && html`<${JoinHint} offer=${card.offers[0]} onChange=${onChange} />`}
   </section>`;
 }
 

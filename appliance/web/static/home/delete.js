@@ -1,6 +1,7 @@
 // Deletes a device or a series with its roll-ups, after a question that says what goes.
 
 import { call, millisecondsOf } from "../call.js";
+import { listViews } from "../chart/saved.js";
 import * as format from "../format.js";
 import { keyOf } from "../series.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
@@ -53,6 +54,7 @@ async function askAndDelete(title, described, after) {
   const deletes = sensors.flatMap(({ sensor, metrics }) => metrics.map((metric) => ({ sensor, metric })));
   async function remove() {
     for (const globs of deletes) await call("ReadingService/DeleteSeries", globs);
+    await forgetDependents(gone);
     await after();
     toast(`${title} is deleted.`);
   }
@@ -60,13 +62,49 @@ async function askAndDelete(title, described, after) {
   const named = new Set(series.filter((one) => !one.roll_up_of).map(keyOf));
   const sources = described.filter((one) => named.has(keyOf(one)));
   const names = (sources.length ? sources : described).map((one) => one.name);
-  const warnings = await warningsOf({ deletes });
+  const gone = new Set([...keys, ...series.map(keyOf)]);
+  const [warnings, dependents] = await Promise.all([warningsOf({ deletes }), findDependents(gone)]);
   const question = html`<${FormDialog} title=${`Delete ${title}?`} submit="Delete" look="danger" onSubmit=${remove}>
     <p>${readingsOf(names, series)}</p>
+    ${dependentsText(dependents).map((text) => html`<p>${text}</p>`)}
     <${Warnings} warnings=${warnings} />
     <p><strong>This cannot be undone.</strong> If it sends again, it comes back without its history.</p>
   <//>`;
   return Boolean(await openDialog(question));
+}
+
+/** Return the views that show any of these series, as they would be without them, and the series' prices. @param {Set<string>} keys */
+async function findDependents(keys) {
+  const isGone = (/** @type {SeriesName} */ name) => keys.has(keyOf(name));
+  const [views, { meters }] = await Promise.all([listViews(), call("PriceService/ListPrices")]);
+  return {
+    views: views
+      .filter((view) => view.series.some(isGone))
+      .map((view) => ({ ...view, series: view.series.filter((name) => !isGone(name)) })),
+    meters: meters.filter(isGone),
+  };
+}
+
+/** @param {Awaited<ReturnType<typeof findDependents>>} dependents */
+function dependentsText({ views, meters }) {
+  /** @param {typeof views} own */
+  const named = (own) => `the view${own.length > 1 ? "s" : ""} ${format.list(own.map(({ name }) => `“${name}”`))}`;
+  const emptied = views.filter((view) => !view.series.length);
+  const others = views.filter((view) => view.series.length);
+  return [
+    emptied.length && `It also deletes ${named(emptied)}.`,
+    others.length && `It is taken out of ${named(others)}.`,
+    meters.length && `It also deletes the prices of ${some(meters.map(({ metric }) => metric))}.`,
+  ].filter(Boolean);
+}
+
+/** They are looked up anew, so that an edit since the question is kept. @param {Set<string>} keys */
+async function forgetDependents(keys) {
+  const { views, meters } = await findDependents(keys);
+  for (const view of views)
+    if (view.series.length) await call("ViewService/SetView", { view, replace: true });
+    else await call("ViewService/DeleteView", { name: view.name });
+  for (const { sensor, metric } of meters) await call("PriceService/SetPrices", { meter: { sensor, metric } });
 }
 
 /** @param {string[]} names @param {Series[]} series */

@@ -12,7 +12,7 @@ import { html, useRef } from "../ui/preact.js";
 import { ValueRow } from "./cards.js";
 import { deleteDevice } from "./delete.js";
 import { editDevice, editSeries } from "./edit.js";
-import { Hint } from "./hint.js";
+import { Hint, JoinHint } from "./hint.js";
 import { DoneChanges, replaceDevice } from "./replace.js";
 import { EditButton, useKeptFocus } from "./rows.js";
 
@@ -51,7 +51,7 @@ function DeviceDialog({ device, name, onChange }) {
 }
 
 /** @param {{ answer: DeviceAnswer, onEdit: (editing: Promise<boolean>) => unknown }} props */
-function Shelves({ answer: { series, series_count, heard_ms, now_ms, changes }, onEdit }) {
+function Shelves({ answer: { series, series_count, heard_ms, now_ms, changes, offers = [] }, onEdit }) {
   if (!series.length) return "This device has no series any more.";
   const { sensor, device, device_name, room, device_hidden } = series[0];
   const about = [room || "No room", device_hidden && "hidden", heard_ms && `last seen ${format.ago(heard_ms, now_ms)}`];
@@ -75,13 +75,16 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms, changes }, 
   const hints = changes
     .filter(({ state }) => state !== "done")
     .map((change) => html`<${Hint} key=${change.id} change=${change} onChange=${onChange} />`);
+  const joins = offers.map(
+    (offer) => html`<${JoinHint} key=${offer.old_device} offer=${offer} onChange=${onChange} />`,
+  );
   const rest = series_count - series.length;
   const restLink = `#/sensors?${new URLSearchParams({ q: device_name })}`;
   return html`<div class="device-top">
       <span class="about muted">${about.filter(Boolean).join(" · ")}</span>
       ${isOwner() && html`<${Button} onPress=${() => onEdit(editDevice(device))}>Edit device<//>`}
     </div>
-    ${hints} ${shelves}
+    ${hints} ${joins} ${shelves}
     ${rest > 0 && html`<p><a href=${restLink}>${format.count(rest)} more on Sensors</a></p>`}
     <${DoneChanges} changes=${changes} onChange=${onChange} />
     ${isOwner() && ownerButtons}

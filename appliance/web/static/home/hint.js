@@ -1,11 +1,28 @@
 // A hint on a card: discovery has shown a rename or a new unit, and one tap applies the correction that fits.
 
 import { call } from "../call.js";
+import * as format from "../format.js";
+import { reloadIfOutdated } from "../outdated.js";
 import { isOwner } from "../session.js";
 import { confirm } from "../ui/dialogs.js";
 import { sentence } from "../ui/forms.js";
 import { Button, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+
+/**
+ * Offer the history of a replaced device for the values that its successor began to send later.
+ * @param {{ offer: import("#api").JoinOffer, onChange: () => unknown }} props
+ */
+export function JoinHint({ offer, onChange }) {
+  async function join() {
+    const { joinHistory } = await import("./replace.js").catch(reloadIfOutdated);
+    if (await joinHistory(offer)) await onChange();
+  }
+  return html`<div class="change-hint">
+    <p><strong>New since the replacement: ${format.list(offer.names)}.</strong> The earlier readings are still with the old device.</p>
+    ${isOwner() && html`<div class="actions"><${Button} class="primary" onPress=${join}>Join the history<//></div>`}
+  </div>`;
+}
 
 /** @param {{ change: import("#api").DeviceChangeRow, onChange: () => unknown }} props */
 export function Hint({

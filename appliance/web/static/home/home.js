@@ -14,7 +14,7 @@ import { AlarmBox } from "./alarm-box.js";
 import { BackupLine } from "./backup-line.js";
 import { DeviceCard, PinnedTile } from "./cards.js";
 import { ClusterLine } from "./cluster-line.js";
-import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
+import { offsetsIn, Pager, Search, SearchBar, useAddress } from "./list-controls.js";
 import { refocus, useKeptFocus } from "./rows.js";
 
 /**
@@ -25,8 +25,6 @@ import { refocus, useKeptFocus } from "./rows.js";
 const REFRESH_MS = 5000;
 const BEHIND_MS = 1000;
 const NOW_MS = 15000;
-// A room with more cards gets the whole width. Smaller ones stand side by side.
-const SMALL_ROOM_CARDS = 4;
 
 const isWhole = (/** @type {Cards} */ cards) => !cards.q && !cards.showsHidden && !cards.showsFolded;
 const tellUnsent = () => toast("The node did not send this dialog. Reload the page.", "bad");
@@ -36,7 +34,7 @@ export default function HomePage({ parameters }) {
   const showsHidden = parameters.has("hidden");
   const showsFolded = parameters.has("folded");
   // The offset of this page comes first, and those of the pages before it follow.
-  const [{ q, offsets }, setQuery] = useState({ q: parameters.get("q") ?? "", offsets: [0] });
+  const [{ q, offsets }, setQuery] = useState({ q: parameters.get("q") ?? "", offsets: offsetsIn(parameters) });
   async function ask() {
     const asked = {
       s: firstOf(pins()),
@@ -50,7 +48,12 @@ export default function HomePage({ parameters }) {
   const every_ms = (/** @type {Cards | undefined} */ cards) => (cards?.is_behind ? BEHIND_MS : REFRESH_MS);
   const { answer: cards, error, reload } = useAnswer(ask, [q, offsets], { every_ms });
   useListener(document, "constant", reload);
-  useAddress("home", { q, hidden: showsHidden && "1", folded: showsFolded && "1" });
+  useAddress("home", {
+    q,
+    hidden: showsHidden && "1",
+    folded: showsFolded && "1",
+    offset: offsets.filter(Boolean).join(),
+  });
   useSteadyCards();
   const content = useRef(null);
   useKeptFocus(content);
@@ -115,7 +118,7 @@ export default function HomePage({ parameters }) {
       <${Pager} class="together" previous=${offsets[1] ?? null} next=${shown?.next_offset ?? null} onTurn=${turn} />
       ${isOwner() && (shown?.group_count ?? 0) > 1 && html`<${Button} onPress=${openRooms}>Give devices a room<//>`}
       ${foldedCount > 0 && html`<a href="#/home?folded">${folded}</a>`}
-      ${hiddenCount > 0 && html`<a href="#/home?hidden">${format.count(hiddenCount)} hidden series</a>`}
+      ${hiddenCount > 0 && html`<a href=${`#/home?hidden${q && `&${new URLSearchParams({ q })}`}`}>${format.count(hiddenCount)} hidden series</a>`}
     </div>
   <//>`;
 }
@@ -153,10 +156,12 @@ const Views = ({ names }) =>
     parameters=${new URLSearchParams(names.map((name) => ["view", name]))} />`;
 
 /** @param {Cards} cards */
-function remarkOn({ is_behind, more_pinned_count, groups, q, showsHidden, showsFolded }) {
+function remarkOn({ is_behind, more_pinned_count, groups, hidden_count, q, showsHidden, showsFolded }) {
   if (is_behind) return "The node is still sorting its series. More may follow.";
   if (more_pinned_count) return `${format.count(more_pinned_count)} more series are pinned than Home shows.`;
   if (groups.length) return null;
+  if (q && hidden_count && !showsHidden) return "Only hidden series have that in their name.";
+  if (q && showsHidden) return "Nothing that is hidden has that in its name.";
   if (q) return "No device, room or series has that in its name.";
   if (showsFolded) return "No device is folded away.";
   return showsHidden ? "Nothing is hidden." : "There is no reading to show.";
@@ -190,7 +195,7 @@ function Rooms({ cards, onDevice, onSeries, onChange }) {
   /** @param {string} room */
   function section(room) {
     const own = groups.filter((card) => card.room === room);
-    return html`<div key=${room} class=${classes("room", (isAlone || own.length > SMALL_ROOM_CARDS) && "large")}>
+    return html`<div key=${room} class="room" style=${{ "--cards": own.length, "--columns": Math.max(own.length, 2) }}>
       <h2 class=${classes(!room && isAlone && "sr")}>${room || (isAlone ? "Devices" : "Other devices")}</h2>
       <div class="cards">${own.map(deviceCard)}</div>
     </div>`;

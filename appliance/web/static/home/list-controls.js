@@ -19,6 +19,9 @@ export function useAddress(page, state) {
   }, [address]);
 }
 
+/** Return the offset of the page in an address, and then those of the pages before it. @param {URLSearchParams} parameters */
+export const offsetsIn = (parameters) => [...(parameters.get("offset")?.match(/[1-9]\d{0,6}/g) ?? []).map(Number), 0];
+
 /**
  * Show a search field. `/` goes to it, and Escape empties it.
  * @param {{ label: string, first: string, onSearch: (changed: { q: string }) => void }} props

@@ -21,12 +21,16 @@ const CHOICES_MAX = 100;
 export const replaceDevice = async (device, name) =>
   Boolean(await openDialog(html`<${ReplaceForm} device=${device} name=${name} />`));
 
+/** Open the form for a replacement that is done, to pair the values that came later. @param {import("#api").JoinOffer} offer */
+export const joinHistory = async ({ old_device, device }) =>
+  Boolean(await openDialog(html`<${ReplaceForm} device=${old_device} successor=${device} />`));
+
 /** @param {PlanSeries} series */
 const labelOf = ({ name, unit }) => (unit ? `${name} (${unit})` : name);
 
-/** @param {{ device: string, name: string }} props */
-function ReplaceForm({ device, name }) {
-  const form = useForm(/** @type {import("../ui/forms.js").Values} */ ({ search: "", new_device: "", at: "" }));
+/** @param {{ device: string, name?: string, successor?: string }} props `successor` has replaced it already */
+function ReplaceForm({ device, name, successor = "" }) {
+  const form = useForm(/** @type {import("../ui/forms.js").Values} */ ({ search: "", new_device: successor, at: "" }));
   const { search, new_device, same_meter, at } = form.values;
   /** The new series that the owner has chosen, by the old one. */
   const [chosen, setChosen] = useState(/** @type {Record<string, string>} */ ({}));
@@ -55,7 +59,7 @@ function ReplaceForm({ device, name }) {
   async function save() {
     if (!isCurrent) throw new FieldError("new_device", "Wait until the pairs are shown.");
     await call("DeviceChangeService/ReplaceDevice", { replacement });
-    toast("Replaced. The page of either device can undo it.");
+    toast(successor ? "Joined." : "Replaced. The page of either device can undo it.");
   }
 
   /** @param {string} note */
@@ -65,11 +69,13 @@ function ReplaceForm({ device, name }) {
   }
 
   const hasMeters = same_meter !== undefined || plan?.pairs.some((pair) => pair.new_meter);
-  return html`<${FormDialog} title=${`Replace ${name}`} form=${form} onSubmit=${save} submit="Replace">
-    <p>The new device takes over its history, name, room, pins and alarms. This one is hidden, and keeps its readings.</p>
+  const choice = html`<p>The new device takes over its history, name, room, pins and alarms. This one is hidden, and keeps its readings.</p>
     ${(others.length > CHOICES_MAX || Boolean(search)) && html`<${Field} name="search" label="Search devices" />`}
     <${Select} name="new_device" label="New device" required choices=${[["", "Choose…"], ...choices]}
-      onChange=${() => setChosen({})} />
+      onChange=${() => setChosen({})} />`;
+  const [title, submit] = successor ? ["Join the history", "Join"] : [`Replace ${name}`, "Replace"];
+  return html`<${FormDialog} title=${title} form=${form} onSubmit=${save} submit=${submit}>
+    ${successor ? html`<p>Each new value takes over the history of the old one in its pair.</p>` : choice}
     <${ErrorLine} error=${error ?? listed.error} />
     ${plan && html`<${Pairs} plan=${plan} chosen=${chosen} onChoose=${setChosen} />`}
     ${plan?.notes.map(noteOf)}

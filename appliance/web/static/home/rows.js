@@ -20,7 +20,7 @@ import { curveOf, useCurveInView } from "./curves.js";
 export function useRow(row, { look, countsToday } = {}) {
   const redraw = useRedraw();
   const day_ms = countsToday && row.kind === "meter" ? midnight(row.now_ms) : 0;
-  const ref = useCurveInView({ key: keyOf(row), day_ms, onCurve: redraw });
+  const ref = useCurveInView({ key: keyOf(row), version: row.version, day_ms, onCurve: redraw });
   const curve = curveOf(row);
   const warning = warningOf(row, row.now_ms);
   // The first date that a page formats takes long, so it waits for the pointer.

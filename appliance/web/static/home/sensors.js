@@ -10,7 +10,7 @@ import { html, useState } from "../ui/preact.js";
 import { Curve } from "./curve.js";
 import { keysInView } from "./curves.js";
 import { editSeries } from "./edit.js";
-import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
+import { offsetsIn, Pager, Search, SearchBar, useAddress } from "./list-controls.js";
 import { RowWarning, EditButton, Newest, useRow } from "./rows.js";
 
 /**
@@ -72,14 +72,19 @@ export default function SensorsPage({ parameters }) {
     q: parameters.get("q") ?? "",
     sort: parameters.get("sort") ?? "sensor",
     rollups: parameters.has("rollups"),
-    offset: 0,
+    offset: offsetsIn(parameters)[0],
     edit_count: 0,
   });
   const { q, sort, rollups, offset } = query;
   /** @type {() => Promise<List>} */
   const ask = () => readList(query, list);
   const { answer: list, error } = useAnswer(ask, [query], { every_ms: REFRESH_MS });
-  useAddress("sensors", { q, sort: sort !== "sensor" && sort, rollups: rollups && "1" });
+  useAddress("sensors", {
+    q,
+    sort: sort !== "sensor" && sort,
+    rollups: rollups && "1",
+    offset: offset > 0 && `${offset}`,
+  });
   /** @param {Partial<ListQuery>} changed */
   const change = (changed) => setQuery((before) => ({ ...before, offset: 0, ...changed }));
   /** @param {ListedRow} row */
@@ -106,7 +111,7 @@ export default function SensorsPage({ parameters }) {
         <tbody>${rows}</tbody>
       </table>
     </div>
-    <${Pager} class="bar after" previous=${offset ? offset - PAGE : null} next=${next} onTurn=${change} />`;
+    <${Pager} class="bar after" previous=${offset ? Math.max(offset - PAGE, 0) : null} next=${next} onTurn=${change} />`;
 }
 
 /** @param {{ column: (typeof COLUMNS)[number], sort: string, onChange: (changed: { sort: string }) => void }} props */
