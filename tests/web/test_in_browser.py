@@ -20,7 +20,7 @@ from raftberry_grpc import Client
 from tests.process.support.forks import FORKS
 from tests.process.support.nodes import ROOT, Node, Program
 from tests.system.browser.alarms import card, receiving, submit
-from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, choose_span, figure, open_menu, route, swipe
+from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, figure, open_menu, route, swipe
 from tests.system.browser.connect import row, run, shown
 from tests.system.browser.home import save
 from tests.system.browser.house import write_house
@@ -473,18 +473,6 @@ def test_back_skips_the_step_of_a_dialog_also_after_a_reload(tour):
         for title in ("Home", "Settings"):
             page.go_back()
             expect(page).to_have_title(f"{title} · Raftberry")
-
-
-@pytest.mark.long
-def test_chart_asks_again_at_a_press_after_a_failure(tour):
-    # A day that is over is never refreshed.
-    with tour.owner_page(f"{route(FREEZER)}&period=day", troubles_allowed=True) as page:
-        page.route("**/api/v1/chart?*", lambda request: request.abort())
-        press(page, "Earlier")
-        expect(page.locator(".chart .error")).to_contain_text("could not be had")
-        page.unroute("**/api/v1/chart?*")
-        choose_span(page, "Week")
-        expect(page.locator(".chart .error")).to_be_empty()
 
 
 def test_alarms_adds_a_target(tour):

@@ -98,6 +98,12 @@ async function send(address, options, limit_ms) {
  */
 export const call = (method, request) => post(`/api/v1/call/${method}`, request ?? {});
 
+/** Await a conditional change, and throw `conflict` if its condition fails. @param {Promise<unknown>} change @param {Error} conflict */
+export const conditionally = (change, conflict) =>
+  change.catch((failure) => {
+    throw failure instanceof CallError && failure.reason === "CONDITION_FAILED" ? conflict : failure;
+  });
+
 /** Return a time of a message in milliseconds. Its JSON has 64-bit integers as text. @param {string} [nano] */
 export const millisecondsOf = (nano) => Number(nano) / 1e6;
 

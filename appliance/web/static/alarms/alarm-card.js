@@ -90,7 +90,7 @@ function mute({ alarm: { name }, ringing }) {
   return openDialog(html`<${FormDialog} title="Mute ${name}" submit="Mute" values=${values} onSubmit=${onSubmit}>
     <${TimeField} name="mute" label="Mute for" usual_s=${usual_s} least_s=${10}
       none=${ringing.length && "Until it is over"}
-      hint="A muted alarm sends no notifications. If it is still firing after that time, it sends one." />
+      hint="A muted alarm sends only its end, to those who were told that it fires. If it is still firing after that time, it notifies again." />
   <//>`);
 }
 

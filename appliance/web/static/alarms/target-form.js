@@ -2,7 +2,7 @@
 
 import { call } from "../call.js";
 import { FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
-import { Checkbox, Select, useForm } from "../ui/forms.js";
+import { Checkbox, FieldError, Select, useForm } from "../ui/forms.js";
 import { Copyable, toast } from "../ui/parts.js";
 import { html, useRef, useState } from "../ui/preact.js";
 import { Folded, freeName, NameField, TimeField, timeOf, timeValues } from "./fields.js";
@@ -55,6 +55,9 @@ function TargetForm({ target, taken, saved }) {
   async function save() {
     const isTested = wantsTest.current;
     const name = target?.name ?? values.name.trim();
+    const exists = (await call("AlarmService/ListAlarms")).targets.some((other) => other.name === name);
+    if (exists && saved.name !== name) throw new FieldError("name", "A target of this name was made meanwhile.");
+    if (!exists && target) throw new Error("This target was deleted meanwhile, so nothing was done.");
     await call("LocalService/SetAlarmTarget", {
       name,
       // Without a URL, the stored one stays.

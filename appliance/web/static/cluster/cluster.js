@@ -4,11 +4,11 @@ import * as format from "../format.js";
 import { live, useLive } from "../live.js";
 import { Plot } from "../plot.js";
 import { isOwner } from "../session.js";
-import { Dot } from "../ui/parts.js";
+import { Dot, OwnerNotice } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef } from "../ui/preact.js";
 import { withCommands } from "../ui/warnings.js";
 import { DeadNodeActions } from "./dead-node.js";
-import { ForwardingCard } from "./forwarding.js";
+import { failingNames, ForwardingCard, useReceivers } from "./forwarding.js";
 import { rolesOf, stateOf, unreachableNames } from "./members.js";
 import { leaderStatus, problemsOf } from "./problems.js";
 import { WearCard } from "./wear.js";
@@ -36,7 +36,7 @@ const GRAPHS = [
     title: "Readings per second",
     label: "Readings per second of each node, the last five minutes",
     read: (pace) => pace.readings_per_second,
-    tick: (value) => (value < 10 && !Number.isInteger(value) ? "" : format.compact(value)),
+    tick: (value) => (value < 10 && !Number.isInteger(value) ? format.value(value, 2) : format.compact(value)),
   },
   {
     title: "Commit latency (fsync of the journal, median)",
@@ -54,17 +54,18 @@ const hasFigures = (status) => !["founding", "joining", "quarantined", "removed"
 
 export default function ClusterPage() {
   useLive();
+  const receivers = useReceivers();
   const own = live.statusOf(live.own);
   if (!own || live.isCutOff) return html`<h1 class="sr">Cluster</h1>`;
   const best = leaderStatus(live) ?? own;
   const names = live.names();
   return html`<h1 class="sr">Cluster</h1>
     ${hasFigures(best) && html`<${Tiles} best=${best} names=${names} />`}
-    <${Problems} />
+    <${Problems} failing=${failingNames(receivers)} />
     <ul class="grid nodes" aria-label="Nodes">
       ${names.map((name) => html`<${NodeCard} key=${name} name=${name} best=${best} />`)}
     </ul>
-    ${isOwner() && html`<${ForwardingCard} /><${WearCard} />`}
+    ${isOwner() && html`<${ForwardingCard} receivers=${receivers} /><${WearCard} />`}
     <div class="grid two">${GRAPHS.map((graph) => html`<${GraphCard} graph=${graph} names=${names} />`)}</div>`;
 }
 
@@ -94,8 +95,11 @@ function Tiles({ best, names }) {
   </section>`;
 }
 
-function Problems() {
+/** @param {{ failing: string[] }} props the receivers that fail, which the nodes report only after some time */
+function Problems({ failing }) {
   const all = problemsOf(live);
+  if (failing.length && !all.some(({ code }) => code === "auto_forward_stalled"))
+    all.push({ sentence: `Forwarding to ${format.list(failing)} fails.`, reports: [] });
   const found = all.filter(({ severity }) => severity !== "hint");
   const hints = all.filter(({ severity }) => severity === "hint");
   const list = html`<div>
@@ -127,13 +131,15 @@ function NodeCard({ name, best }) {
   const isCopy = rolesOf(live).copies.includes(name);
   const role = isCopy && status?.role === "learner" ? "replica" : status?.role;
   const [label, look] = pillOf(state, live.isSilent(name) ? undefined : role, isCopy);
+  // A node that has just returned sends its status before the others count it as reachable.
+  const isGone = isUnreachable && (live.isSilent(name) || status?.role === "quarantined");
   // A change of the members needs a majority.
-  const mayChange = isUnreachable && isOwner() && !live.isNew && live.statusOf(live.own)?.has_quorum;
+  const mayChange = isGone && !live.isNew && live.statusOf(live.own)?.has_quorum;
   const facts = [...progressOf(name, catchUp), ...(status && hasFigures(status) ? factsOf(status, best) : [])];
   return html`<li class=${isUnreachable ? "card node away" : "card node"}>
     <h3><${Dot} colour=${live.colourOf(name)} />${name}<span class="pill ${look}">${label}</span></h3>
     ${live.isSilent(name) && html`<p class=${isUnreachable ? "why" : "muted"}>${lackOfStatus(name, isUnreachable)}</p>`}
-    ${mayChange && html`<${DeadNodeActions} name=${name} />`}
+    ${mayChange && (isOwner() ? html`<${DeadNodeActions} name=${name} />` : html`<${OwnerNotice} purpose="replace or remove it" />`)}
     <dl class="facts">
       ${facts.map(([label, text, meter]) => html`<dt>${label}</dt><dd><span>${text}</span>${meter}</dd>`)}
     </dl>

@@ -2,6 +2,7 @@
 
 import { call, millisecondsOf } from "../call.js";
 import { ago, counted } from "../format.js";
+import { isOwner } from "../session.js";
 import { useAnswer } from "../ui/hooks.js";
 import { breakable } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
@@ -10,13 +11,19 @@ import { html } from "../ui/preact.js";
 
 const POLL_MS = 5000;
 
-export function ForwardingCard() {
-  const { answer } = useAnswer(() => call("AutoForwardService/GetAutoForward"), [], { every_ms: POLL_MS });
-  if (!answer?.receivers.length) return null;
+/** Return the receivers, or none to a reader who may not list them. */
+export function useReceivers() {
+  const ask = async () => (isOwner() ? (await call("AutoForwardService/GetAutoForward")).receivers : []);
+  return useAnswer(ask, [], { every_ms: POLL_MS }).answer ?? [];
+}
+
+/** @param {{ receivers: Proto.ForwardReceiver[] }} props */
+export function ForwardingCard({ receivers }) {
+  if (!receivers.length) return null;
   return html`<section class="card forwarding" aria-label="Forwarding">
     <h2>Forwarding</h2>
     <ul>
-      ${answer.receivers.map((receiver) => {
+      ${receivers.map((receiver) => {
         const [state, look] = stateOf(receiver);
         return html`<li key=${receiver.name}>
           <strong title=${receiver.address}>${breakable(receiver.name)}</strong>
@@ -27,6 +34,10 @@ export function ForwardingCard() {
     </ul>
   </section>`;
 }
+
+/** Return the names of the receivers whose pill is red. @param {Proto.ForwardReceiver[]} receivers */
+export const failingNames = (receivers) =>
+  receivers.filter((receiver) => stateOf(receiver)[1] === "bad").map(({ name }) => name);
 
 /** Return the words and the look of a receiver's pill. @param {Proto.ForwardReceiver} receiver */
 function stateOf({ status }) {

@@ -62,7 +62,10 @@ function IgnoreForm({ title, first }) {
   // The owner agrees to delete what is shown, so another rule asks again.
   const askAgain = () => form.set(keepAll);
   const outcome = isCurrent ? found && matches(found) : "Looking for series …";
-  const offer = `Delete these ${format.count(found?.series_count)} series and their readings`;
+  const offer =
+    found?.series_count === 1
+      ? "Delete this series and its readings"
+      : `Delete these ${format.count(found?.series_count)} series and their readings`;
   const allCount = format.count((found?.series_count ?? 0) + (found?.older_count ?? 0));
   const olderHint = `The source of ${format.count(found?.older_count)} older series is not known. They may be imported.`;
   return html`<${FormDialog} title=${title} form=${form} onSubmit=${save}

@@ -1,6 +1,6 @@
 // Keys: the settings that the owner's programs follow. Each change is conditional on the revision that was shown.
 
-import { CallError, call } from "../call.js";
+import { call, conditionally } from "../call.js";
 import * as format from "../format.js";
 import { isOwner } from "../session.js";
 import { FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
@@ -36,12 +36,6 @@ function encoded(text) {
   if (bytes.length > EDITED_BYTES_MAX) throw new FieldError("value", `This is too long for a form. ${BY_COMMAND}`);
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
-
-/** Await a conditional change, and throw `conflict` if its condition fails. @param {Promise<unknown>} change @param {Error} conflict */
-const conditionally = (change, conflict) =>
-  change.catch((failure) => {
-    throw failure instanceof CallError && failure.reason === "CONDITION_FAILED" ? conflict : failure;
-  });
 
 const changedMeanwhile = () =>
   new Error("This key was changed or deleted meanwhile, so nothing was done. Cancel to see how it is now.");

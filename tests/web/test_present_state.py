@@ -1,0 +1,322 @@
+"""The dashboard says what is true now: after refusals, changes, failures, and with forms that have gone stale.
+
+All tests share one node and one page, because loading a page is most of Chromium's work.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+
+import httpx
+import pytest
+from playwright.sync_api import expect
+
+from tests.process.support.forks import FORKS
+from tests.process.support.mqtt import Device
+from tests.process.support.nodes import wait_for
+from tests.system.browser.chart import figure, route
+from tests.system.browser.connect import row
+from tests.system.browser.login import ROLE
+from tests.system.browser.settings import part
+from tests.system.browser.tour import ONE_EMPTY_NODE, card_of, press, sheet, touring
+
+pytestmark = pytest.mark.process
+
+HOUR_S = 3_600
+DAY_S = 24 * HOUR_S
+PASSWORD = "hush"
+CALL = """async ([method, request]) =>
+  (await import(new URL("call.js", document.scripts[0].src))).call(method, request)"""
+NO_MAJORITY = {"status": 503, "json": {"error": "it reaches no majority", "reason": "NO_LEADER"}}
+
+
+@pytest.fixture(scope="module")
+def tour(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("present")
+    with FORKS.opened(), touring(folder, folder, **ONE_EMPTY_NODE) as tour:
+        yield tour
+
+
+@pytest.fixture(scope="module")
+def shared_page(tour):
+    with tour.owner_page("#/keys", troubles_allowed=True) as page:
+        page.on("pageerror", lambda error: tour.troubles.append(str(error)))
+        yield page
+
+
+@pytest.fixture
+def page(tour, shared_page):
+    yield shared_page
+    shared_page.unroute_all(behavior="ignoreErrors")
+    go(shared_page, "#/nothing")
+    troubles, tour.troubles[:] = list(tour.troubles), []
+    assert troubles == []
+
+
+@pytest.fixture(scope="module")
+def broker(tour, shared_page):
+    """The address of the broker, whose user `bridge` may publish below zigbee2mqtt."""
+    user = {"user": {"name": "bridge", "publish": ["zigbee2mqtt/#"]}, "password": "aHVzaA=="}
+    call(shared_page, "MqttService/SetMqttUsers", users=[user])
+    call(shared_page, "MqttService/SetBroker", settings={"on": True})
+    wait_for("the broker", lambda: call(shared_page, "MqttService/GetBroker")["node"])
+    return re.search(r"mqtt (\S+:\d+)", tour.dev.log.read_text())[1]
+
+
+def call(page, method: str, **request):
+    return page.evaluate(CALL, [method, request])
+
+
+def go(page, address: str) -> None:
+    page.evaluate("(address) => void (location.hash = address)", address)
+
+
+def write(tour, lines: str, token: str = "") -> int:
+    headers = {"authorization": f"Bearer {token}"} if token else {}
+    address = f"{tour.dev.web(1)}/write?precision=s"
+    return httpx.post(address, content=lines, headers=headers, trust_env=False, verify=False).status_code
+
+
+def write_ago(tour, sensor: str, metric: str, values: dict[int, float]) -> int:
+    """Write values by their age in seconds, and return the time from which the ages count."""
+    now_s = int(time.time())
+    lines = (f"{metric},sensor={sensor} value={value} {now_s - age_s}" for age_s, value in values.items())
+    assert write(tour, "\n".join(lines)) == 204
+    return now_s
+
+
+def rows_of(page, client: str, verdict: str):
+    return row(page, verdict).filter(has_text=client)
+
+
+def connect(broker: str, client: str) -> Device:
+    return Device(broker, client, login=("bridge", PASSWORD))
+
+
+# Connect
+
+
+def test_a_topic_without_a_reading_is_shown_beside_those_that_arrive(page, broker):
+    go(page, "#/connect")
+    with connect(broker, "house") as device:
+        device.publish("zigbee2mqtt/Kitchen", '{"temperature":21.5}')
+        device.publish("zigbee2mqtt/Cellar", '{"temperature":21,5}')
+        device.publish("zigbee2mqtt/Kitchen/set", '{"state":"ON"}')
+        device.publish("zigbee2mqtt/Kitchen", '{"temperature":21.6}')
+        expect(rows_of(page, "house", "Arrived")).to_contain_text("2 times")
+        expect(rows_of(page, "house", "No reading")).to_contain_text(
+            ["zigbee2mqtt/Cellar: it is not valid JSON"]
+        )
+        expect(rows_of(page, "house", "No reading")).to_have_count(1)
+        device.publish("zigbee2mqtt/Cellar", '{"temperature":21.5}')
+        expect(rows_of(page, "house", "No reading")).to_have_count(0)
+
+
+def test_a_sender_whose_readings_are_dropped_is_not_green_after_it_reconnects(page, broker):
+    with connect(broker, "porch") as device:
+        device.publish("zigbee2mqtt/Porch", '{"temperature":7.5}')
+        device.publish("zigbee2mqtt/Porch", '{"temperature":7,5}')
+    go(page, "#/connect")
+    expect(rows_of(page, "porch", "No reading")).to_be_visible()
+    with connect(broker, "porch"):
+        go(page, "#/connect?again")
+        expect(rows_of(page, "porch", "Arrived earlier")).to_be_visible()
+        expect(rows_of(page, "porch", "No reading")).to_be_visible()
+
+
+@pytest.mark.parametrize("mend", ["topic", "filters"])
+def test_a_forbidden_topic_is_refused_until_it_is_mended(page, broker, mend):
+    go(page, "#/connect")
+    client = f"gate-{mend}"
+    with connect(broker, client) as device:
+        device.publish(f"garden/{mend}", "1")
+        device.publish(f"zigbee2mqtt/{mend}", "1")
+        expect(rows_of(page, client, "Arrived")).to_be_visible()
+        refusal = rows_of(page, client, "Not allowed")
+        expect(refusal.locator("code")).to_have_text("sudo raftberry mqtt user set bridge --all-topics")
+        expect(refusal.get_by_role("button", name="Copy")).to_be_visible()
+    if mend == "filters":
+        call(page, "MqttService/SetMqttUsers", users=[{"user": {"name": "bridge"}, "password": "aHVzaA=="}])
+    with connect(broker, client) as device:
+        device.publish("garden/filters" if mend == "filters" else "zigbee2mqtt/gate", "1")
+        expect(refusal).to_have_count(0)
+
+
+def test_a_guide_waits_for_its_own_program_on_a_node_without_tokens(tour, page):
+    go(page, "#/connect?with=telegraf")
+    press(page, "Make the token")
+    expect(page.locator(".copyable").first).to_be_visible()
+    token = re.search(r"rb\w*_[\w-]{20,}", page.locator("main").inner_text())[0]
+    assert write(tour, "level,sensor=script value=1") == 204
+    assert write(tour, "load,sensor=server value=2", token) == 204
+    expect(page.locator(".arrival")).to_contain_text([re.compile("telegraf.*Arrived.*server")])
+    expect(page.locator(".arrivals")).not_to_contain_text("script")
+
+
+def test_a_line_that_does_not_parse_is_shown_with_its_text(tour, page):
+    go(page, "#/connect")
+    assert write(tour, "level,sensor=tank value=`sudo raftberry recover`") == 400
+    expect(row(page, "Unreadable")).to_contain_text("level,sensor=tank value=`sudo raftberry recover`")
+    expect(row(page, "Unreadable").locator("code")).to_have_count(0)
+
+
+# Figures
+
+
+def curve_of(page, device: str):
+    return card_of(page, device).locator(".curve + .sr").first
+
+
+def test_a_curve_that_arrives_late_does_not_outlast_a_correction(tour, page):
+    now_s = write_ago(tour, "boiler", "pressure", {4 * HOUR_S: 4, 3 * HOUR_S: 900, 2 * HOUR_S: 4, 0: 4})
+    held = []
+    page.route("**/api/v1/curves?*", lambda request: held.append((request, request.fetch())), times=1)
+    go(page, "#/home?q=boiler")
+    wait_for("the request for the curve", lambda: page.evaluate("0") or held)
+    card_of(page, "boiler").get_by_role("link").first.click()
+    expect(figure(page, "Maximum")).to_have_text("900")
+    span = {
+        "start_time_unix_nano": f"{now_s - 3 * HOUR_S}000000000",
+        "end_time_unix_nano": f"{now_s - 9_000}000000000",
+    }
+    correction = {"sensor": "boiler", "metric": "pressure", "kind": "KIND_STRIKE", **span}
+    call(page, "CorrectionService/AddCorrection", correction=correction)
+    # The answer from before the correction comes after those of the chart and of the correction.
+    request, answer = held[0]
+    request.fulfill(response=answer)
+    page.go_back()
+    expect(curve_of(page, "boiler")).to_contain_text("from 4 to 4")
+
+
+def test_a_tile_follows_a_delete_and_a_write_into_the_past(tour, page):
+    write_ago(tour, "pump", "pressure", {2 * HOUR_S: 70, HOUR_S: 70, 0: 70})
+    go(page, "#/home?q=pump")
+    expect(curve_of(page, "pump")).to_contain_text("70")
+    call(page, "ReadingService/DeleteSeries", sensor="pump", metric="*")
+    write_ago(tour, "pump", "pressure", {HOUR_S: 3, 0: 3})
+    expect(curve_of(page, "pump")).to_contain_text("from 3 to 3")
+    write_ago(tour, "pump", "pressure", {3 * HOUR_S: 8, 2 * HOUR_S: 8})
+    expect(curve_of(page, "pump")).to_contain_text("from 3 to 8")
+
+
+def test_a_value_that_holds_is_drawn_in_steps(tour, page):
+    write_ago(tour, "cooler", "setpoint", {26 * DAY_S: 4, DAY_S: 4.5})
+    go(page, route("cooler\nsetpoint", span=30 * DAY_S * 1_000))
+    expect(figure(page, "Maximum")).to_have_text("4.5")
+    # A ramp would cross the middle of the plot halfway between the two readings.
+    is_middle_painted = """(canvas) => {
+      const { width, height } = canvas;
+      const { data } = canvas.getContext("2d").getImageData(0.45 * width, 0.3 * height, 0.2 * width, 0.3 * height);
+      return data.some((red, at) => at % 4 === 0 && data[at + 3] > 200 && Math.abs(red - data[at + 2]) > 60);
+    }"""
+    assert not page.locator(".plot canvas").evaluate(is_middle_painted)
+
+
+def test_a_chart_that_failed_shows_no_other_span_and_recovers(tour, page):
+    write_ago(tour, "silo", "level", {20 * DAY_S: 77, 10 * DAY_S + HOUR_S: 11})
+    end_ms = (int(time.time()) - 10 * DAY_S) * 1_000
+    go(page, route("silo\nlevel", span=DAY_S * 1_000, end=end_ms))
+    expect(page.locator(".plot-head h2")).not_to_be_empty()
+    page.route("**/api/v1/chart?*", lambda request: request.abort())
+    press(page, "Earlier")
+    expect(page.locator(".chart .error")).to_contain_text("could not be had")
+    expect(page.locator(".plot-head h2")).to_be_empty()
+    expect(page.locator(".series-cards")).to_be_empty()
+    page.unroute("**/api/v1/chart?*")
+    expect(page.locator(".plot-head h2")).not_to_be_empty()
+    expect(page.locator(".chart .error")).to_be_empty()
+
+
+def test_settings_recovers_when_the_majority_is_back(page):
+    page.route("**/ListTokens", lambda request: request.fulfill(**NO_MAJORITY))
+    go(page, "#/settings")
+    expect(part(page, "Tokens")).to_contain_text("no majority")
+    page.unroute("**/ListTokens")
+    expect(part(page, "Tokens")).to_contain_text("Add a token")
+
+
+# Actions
+
+
+def test_a_value_that_comes_after_a_replacement_is_offered_its_history(tour, page):
+    write_ago(tour, "oldprobe", "temperature", {2 * DAY_S: 20})
+    write_ago(tour, "oldprobe", "humidity", {2 * DAY_S: 66})
+    write_ago(tour, "newprobe", "temperature", {HOUR_S: 21})
+    call(
+        page,
+        "DeviceChangeService/ReplaceDevice",
+        replacement={"old_device": "oldprobe", "new_device": "newprobe"},
+    )
+    assert write(tour, "humidity,sensor=newprobe value=50 " + str(int(time.time()) + 1)) == 204
+    go(page, "#/home?q=probe")
+    expect(card_of(page, "newprobe")).to_contain_text("New since the replacement: Humidity")
+    press(page, "Join the history")
+    expect(page.get_by_role("list", name="Pairs")).to_contain_text("Humidity")
+    press(page, "Join")
+    expect(page.locator(".change-hint")).to_have_count(0)
+    go(page, route("newprobe\nhumidity", span=3 * DAY_S * 1_000))
+    expect(figure(page, "Maximum")).to_contain_text("66")
+
+
+def test_a_deleted_device_takes_its_views_and_prices_along(tour, page):
+    gas, water = ({"sensor": sensor, "metric": "energy_wh_total"} for sensor in ("gas", "water"))
+    for meter in (gas, water):
+        write_ago(tour, *meter.values(), {HOUR_S: 1, 0: 2})
+        prices = [{"from_date": "2020-01-01", "per_unit": 1}]
+        call(page, "PriceService/SetPrices", meter={**meter, "prices": prices, "currency": "EUR"})
+    for name, series in (("Gas", [gas]), ("Both", [gas, water])):
+        call(page, "ViewService/SetView", view={"name": name, "series": series, "period": "day"})
+    go(page, "#/home?device=gas")
+    press(page, "Delete device")
+    expect(sheet(page)).to_contain_text(
+        re.compile("deletes the view “Gas”.*out of the view “Both”.*the prices of")
+    )
+    press(page, "Delete")
+    expect(sheet(page)).to_contain_text("no series any more")
+    views = call(page, "ViewService/ListViews")["views"]
+    assert [(view["name"], view["series"]) for view in views] == [("Both", [water])]
+    assert [meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]] == ["water"]
+
+
+def test_an_owner_who_opens_the_link_of_a_display_is_asked_first(tour, page):
+    link = call(page, "LoginService/CreateDisplayLogin", name="Hall")["link"]
+    go(page, "#" + link.partition("#")[2])
+    expect(sheet(page)).to_contain_text("ends the owner's login")
+    press(page, "Cancel")
+    expect(page).to_have_title("Home · Raftberry")
+    assert page.evaluate(ROLE) == "owner"
+    redeemed = httpx.post(
+        f"{tour.dev.web(1)}/api/v1/session", json={"link": link.partition("=")[2]}, trust_env=False
+    )
+    assert redeemed.status_code == 200
+    go(page, "#/settings")
+    expect(part(page, "Logins").locator("li", has=page.get_by_text("Hall", exact=True))).to_contain_text(
+        re.compile(r"began .*\d:\d\d.* last used .*\d:\d\d")
+    )
+
+
+# Finding one's way
+
+
+def test_back_returns_to_the_page_of_sensors_and_the_search_knows_of_hidden_devices(tour, page):
+    assert write(tour, "\n".join(f"m{number:02},sensor=rack value=1" for number in range(60))) == 204
+    go(page, "#/sensors?q=rack")
+    press(page, "Next ›")
+    expect(page.get_by_text("51 to 60 of 60 series")).to_be_visible()
+    page.locator("tbody a").first.click()
+    expect(page).to_have_title("Chart · Raftberry")
+    page.go_back()
+    expect(page.get_by_text("51 to 60 of 60 series")).to_be_visible()
+    call(page, "DeviceService/SetDevice", device="rack", hidden=True)
+    go(page, "#/home?q=rack")
+    expect(page.locator(".remark")).to_have_text("Only hidden series have that in their name.")
+    page.get_by_role("link", name="60 hidden series").click()
+    expect(card_of(page, "rack")).to_be_visible()
+
+
+def test_cluster_counts_a_failing_receiver_as_a_problem(page):
+    receivers = [{"name": "centre", "last_error": "it refuses connections", "status": {"is_failing": True}}]
+    page.route("**/GetAutoForward", lambda request: request.fulfill(json={"receivers": receivers}))
+    go(page, "#/cluster")
+    expect(page.get_by_role("status", name="Problems")).to_contain_text("Forwarding to centre fails.")
