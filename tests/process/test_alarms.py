@@ -56,8 +56,8 @@ def test_an_alarm_on_text_goes_from_the_command_to_the_message(node: Node, recei
     assert (
         "ups/status has only text" in node.command("alarm", "set", "ups", "ups/status", "--above", "0").stderr
     )
-    hint = node.command("alarm", "set", "a", "ups/link", "--is", "online", "--dry-run").stderr
-    assert 'by MQTT, "online" is stored as 1 and not as text' in hint
+    hint = node.command("alarm", "set", "a", "ups/state", "--is", "online", "--dry-run").stderr
+    assert 'takes both the text "online" and the number 1' in hint
     made = node.row("alarm", "set", "ups", "ups/status", "--is-not", "online")
     assert (made["condition"], made["watched"]) == ('is not "online"', 1)
     text = "=1+1\n<b>"
