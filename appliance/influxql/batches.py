@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from typing import Self
 
 import numpy as np
@@ -75,7 +76,7 @@ def _advising_shorter_windows() -> Iterator[None]:
     except OverBudget:
         raise OverBudget(
             f"the readings of one window need more than {format_mib(costs.MEMORY_BYTES)} of memory, which holds "
-            "about 500000 in all groups; take shorter windows with GROUP BY time, or fewer series"
+            "about 500000; take shorter windows with GROUP BY time, or fewer series"
         ) from None
 
 
@@ -109,9 +110,16 @@ class Reduction:
         self._context = context
         self._workspace = workspace
 
-    def of_batches(self, batches: Iterable[Points]) -> Points:
-        """Reduce all batches, and return the partial result of each cell."""
-        return self._in_parts(batches) if self._function.merge else self._by_window(batches)
+    def of_batches(self, batches: Iterable[Points], *, are_by_group: bool = False) -> Points:
+        """Reduce all batches, and return the partial result of each cell. are_by_group: they have `Order.GROUP`."""
+        if self._function.merge:
+            return self._in_parts(batches)
+        if not are_by_group:
+            return self._by_window(batches)
+        with PointBuffer(self._workspace) as results:
+            for _, of_groups in groupby(batches, lambda batch: batch.groups.item(0)):
+                results.add(self._by_window(of_groups))
+            return results.merged()
 
     def of_results(self, parts: list[Points]) -> Points:
         """Merge the partial results for different parts of the readings into those of each cell."""

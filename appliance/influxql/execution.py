@@ -27,7 +27,7 @@ from appliance.influxql.incomplete.dropped import uses_roll_ups
 from appliance.influxql.incomplete.losses import Losses
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan, tags_among_arguments
-from appliance.influxql.stored import Groups, ReadRequest, StoredInput
+from appliance.influxql.stored import Groups, Order, ReadRequest, StoredInput, tag_values
 from appliance.influxql.subqueries import Subquery
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX, TIME_MIN
 
@@ -280,10 +280,16 @@ class Execution:
     def _wanted(
         self, field: Name, function: Aggregate | Transform, span: Span, groups: Groups
     ) -> ReadRequest:
-        is_ordered = isinstance(function, Transform) or function.merge is None or function.needs_order
         return ReadRequest(
-            field, self._plan.beside, span, groups, _takes_text(function), is_ordered=is_ordered
+            field, self._plan.beside, span, groups, _takes_text(function), order=self._order(function)
         )
+
+    def _order(self, function: Aggregate | Transform) -> Order:
+        if isinstance(function, Transform) or function.needs_order:
+            return Order.TIME
+        if function.merge:
+            return Order.SENSOR
+        return Order.TIME if self._subqueries else Order.GROUP
 
     def _transformed(self, call: Call, function: Transform, span: Span) -> Iterator[Points]:
         width_ns = self.windows.width_ns * function.looks_back
@@ -316,7 +322,9 @@ class Execution:
                 uses_roll_ups=uses_roll_ups(self._plan, call),
             )
             partial = reduction.of_results(parts)
-            if self._plan.beside and len(partial):
+            if (beside := self._plan.beside) and len(partial) and (shared := self._tags_of(groups, beside)):
+                partial = replace(partial, beside={name: shared[name][partial.groups] for name in beside})
+            elif beside and len(partial):
                 # The values beside the chosen readings need rows, but only of the time in which these lie.
                 span, partial = Span(int(partial.times.min()), int(partial.times.max()) + 1), None
         if partial is None:
@@ -326,8 +334,19 @@ class Execution:
                 batches = self._inputs(call, function, span, groups)
             if self._subqueries and not self.windows and call.name != "integral":
                 batches = (self._checked_start(batch, call, span) for batch in batches)
-            partial = reduction.of_batches(batches)
+            is_by_group = isinstance(field, Name) and self._order(function) is Order.GROUP
+            partial = reduction.of_batches(batches, are_by_group=is_by_group)
         return function.finish(partial, context) if function.finish and len(partial) else partial
+
+    def _tags_of(self, groups: Groups, names: Collection[Name]) -> dict[Name, Values]:
+        """Return each group's values of some names, or nothing unless all are among the tags that make the groups."""
+        if not all(name.role == "tag" and name.text in groups.tags for name in names):
+            return {}
+        indexes = {name: groups.tags.index(name.text) for name in names}
+        return {
+            name: tag_values([values[index] for _, values in groups.keys], self._workspace)
+            for name, index in indexes.items()
+        }
 
     def _statistics_by_field(self) -> dict[Name, set[str]]:
         """Return the names of the store's statistics that the plan's aggregates need of each field."""

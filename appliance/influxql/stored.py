@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from enum import Enum, auto
 from typing import Final, cast
 
 import numpy as np
@@ -83,6 +84,17 @@ class Groups:
         return np.array(sorted(range(len(self.keys)), key=self.keys.__getitem__)).argsort()
 
 
+class Order(Enum):
+    """How batches follow each other. The fewer series a batch spans, the less often each block is decoded."""
+
+    TIME = auto()
+    GROUP = auto()
+    """A batch holds whole groups. A group that is too large has batches of its own, in order of time."""
+
+    SENSOR = auto()
+    """The same for sensors."""
+
+
 class ReadRequest(Struct, frozen=True):
     """The points that a function, or a SELECT without functions, reads."""
 
@@ -96,8 +108,7 @@ class ReadRequest(Struct, frozen=True):
     limit: int = 0
     """The points of each group that are needed. More may come."""
 
-    is_ordered: bool = True
-    """Whether the batches must follow each other in time. If not, they hold whole sensors, which is faster."""
+    order: Order = Order.TIME
 
 
 class StoredInput:
@@ -255,11 +266,14 @@ class StoredInput:
             span=wanted.span.within(self._workspace.readable).within(held),
             limit=wanted.limit if self._condition is None else 0,
         )
-        cut = (
-            self._by_time(fields, wanted, size)
-            if wanted.is_ordered
-            else self._by_sensor(fields, wanted, size, rows)
-        )
+        if wanted.order is Order.TIME:
+            cut = self._by_time(fields, wanted, size)
+        else:
+            units = (
+                rows.sensors if wanted.order is Order.SENSOR else np.unique(groups, return_inverse=True)[1]
+            )
+            share = size * 3 / (4 * scan.estimated_count(*wanted.span, among=positions) + 1)
+            cut = self._by_unit(fields, wanted, size, units, share)
         for pieces in cut:
             count = _count(pieces)
             with self._workspace.budget.reservation() as memory:
@@ -300,12 +314,17 @@ class StoredInput:
                 yield pieces
                 start_ns, end_ns = (start_ns, span.start_ns) if is_descending else (span.end_ns, end_ns)
 
-    def _by_sensor(self, fields: _Fields, wanted: ReadRequest, size: int, rows: _Rows) -> Iterator[_Pieces]:
-        """Yield the readings of a few whole sensors at a time, at most `size`. A sensor with more is cut by time."""
-        first, end = 0, int(rows.sensors.max()) + 1
-        width = end
+    def _by_unit(
+        self, fields: _Fields, wanted: ReadRequest, size: int, units: Integers, share: float
+    ) -> Iterator[_Pieces]:
+        """Yield the readings of a few whole sensors or groups at a time, at most `size`. One with more is cut by time.
+
+        units: the number of each series' sensor or group. share: the part of them that is tried first.
+        """
+        first, end = 0, int(units.max()) + 1
+        width = max(1, int(end * min(share, 1)))
         while first < end and wanted.span.start_ns < wanted.span.end_ns:
-            is_taken = (rows.sensors >= first) & (rows.sensors < first + width)
+            is_taken = (units >= first) & (units < first + width)
             taken_fields = {
                 name: {
                     kind: indexes[is_taken[indexes]]
@@ -338,10 +357,14 @@ class StoredInput:
                 for piece in self._scanned(
                     indexes, span, wanted.limit, tests, skips_nan=name == wanted.field
                 ):
+                    if name in self._failing and value_type is not ValueType.TEXT:
+                        # Joining readings into rows costs far more than this test.
+                        piece = pruning.without_failing(piece, self._failing[name])
                     size -= len(piece.times)
                     if size < 0:
                         return None
-                    found.append(piece)
+                    if len(piece.times):
+                        found.append(piece)
                 if tests and self._workspace.is_descending:
                     found = [piece.reversed() for piece in reversed(found)]
                 pieces[name] += [(value_type, piece) for piece in found]

@@ -270,10 +270,6 @@ class Reservation:
         self._budget.reserve(-self._size_bytes)
         self._size_bytes = 0
 
-    @property
-    def size_bytes(self) -> int:
-        return self._size_bytes
-
     def add(self, size_bytes: int) -> None:
         """Reserve more. Raises OverBudget, Overloaded."""
         self._budget.reserve(size_bytes)

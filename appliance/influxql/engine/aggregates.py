@@ -25,6 +25,9 @@ SECOND_STATISTIC: Final = "second statistic"
 _MODE_TIES_MAX: Final = 6
 """The equally frequent values that `mode` compares. With more, InfluxDB's choice is that of an unstable sort."""
 
+_LARGE_CELL_POINTS: Final = 256
+"""The mean size from which each cell is sorted by itself. A call for each then costs less than one sort by two keys."""
+
 
 class AggregateContext(Struct, frozen=True):
     """All that an aggregate needs besides the points: the query's windows and range, and its constant argument."""
@@ -77,6 +80,19 @@ class Cells:
     def by_value(self) -> Integers:
         """Return the indexes that sort the points by cell, and then by value."""
         return np.lexsort((self.numbers, self.of_points))
+
+    def sorted_within(self, column: Numbers) -> Numbers:
+        """Return a column's numbers sorted within each cell."""
+        if not self.are_large:
+            return column[np.lexsort((column, self.of_points))]
+        ordered = column.copy()
+        for own in np.split(ordered, self.starts[1:]):
+            own.sort()
+        return ordered
+
+    @property
+    def are_large(self) -> bool:
+        return len(self.points) >= _LARGE_CELL_POINTS * len(self.starts)
 
     def sort_keys(self, values: Values) -> tuple[Numbers, ...]:
         """Return keys for np.lexsort that order values, with texts before numbers."""
@@ -162,6 +178,11 @@ def _leading(cells: Cells, keys: Numbers) -> Points:
 
     Ties go to the earlier point. The result is in ascending order of time.
     """
+    if cells.are_large:
+        # Only the points up to each cell's Nth key need the slow sort.
+        places = cells.starts + np.minimum(cells.counts, min(int(cells.context.argument), len(keys))) - 1
+        is_candidate = ~(keys > cells.sorted_within(keys)[places].repeat(cells.counts))
+        cells, keys = Cells(cells.points[is_candidate], cells.context), keys[is_candidate]
     times = cells.points.times
     by_key = np.lexsort((times, keys, cells.of_points))
     indexes = by_key[ranks_in_runs(cells.is_first) < cells.context.argument]
@@ -173,7 +194,7 @@ def _reversed(keys: NDArray[Any]) -> NDArray[Any]:
 
 
 def median(cells: Cells) -> Points:
-    ordered = cells.numbers[cells.by_value()].astype(np.float64, copy=False)
+    ordered = cells.sorted_within(cells.numbers).astype(np.float64, copy=False)
     low, high = ordered[cells.starts + (cells.counts - 1) // 2], ordered[cells.starts + cells.counts // 2]
     return cells.result(low + (high - low) / 2)
 

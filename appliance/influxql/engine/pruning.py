@@ -25,6 +25,13 @@ def apart_from(pieces: Sequence[Piece]) -> Skips:
     return lambda rows: times().searchsorted(rows.begin) == times().searchsorted(rows.end, side="right")
 
 
+def without_failing(piece: Piece, fails: Skips) -> Piece:
+    """Return a piece without the readings that a test marks, each as a run of its own."""
+    return piece.where(
+        ~fails(Extremes(piece.times, piece.times, piece.values, piece.values, np.isnan(piece.values)))
+    )
+
+
 def joined(join: np.ufunc, tests: Sequence[Skips], check: Callable[[], None]) -> Skips:
     """Return the conjunction or disjunction of tests. check: called between them, as there may be thousands."""
 

@@ -95,6 +95,12 @@ class Scan:
         self._check = check
         self._reserve = reserve
 
+    def estimated_count(self, start: int, end: int, *, among: Positions) -> int:
+        """Estimate the readings of some series in [start, end), as if each were evenly spaced."""
+        firsts, lasts = self.first_times[among].astype(np.float64), self.last_times[among].astype(np.float64)
+        shares = (np.minimum(lasts, end) - np.maximum(firsts, start)) / np.maximum(lasts - firsts, 1)
+        return int(self._chosen.reading_counts[among] @ shares.clip(0, 1))
+
     def may_lack_readings(self, start: int) -> bool:
         """Return whether a policy may have dropped numbers of some series from `start` on."""
         return len(self._chosen.maybe_dropped(self._positions(None), start)) > 0
