@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from appliance import features
 from appliance.errors import (
     ConditionFailed,
     InvalidArgument,
@@ -22,15 +23,15 @@ from appliance.limits import LOGIN_IDLE_S, LOGIN_LINK_S, LOGINS_MAX
 from appliance.names.globs import check_name
 from appliance.state.keys import ELAPSED_MAX
 from appliance.state.record_format import copy_of
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from raftberry.internal.v1 import login_pb2
 from raftberry.internal.v1.login_pb2 import LoginRecord
 
 LOGIN_KEY: Final = b"l"
 """The first byte of the keys of logins in the table `access`."""
 
-USE_NOTED_EVERY_NS: Final = 86_400 * SECOND_NS
-"""A login's last use is logged at most daily, so that viewing pages hardly writes to disk."""
+USE_NOTED_EVERY_NS: Final = 3_600 * SECOND_NS
+"""A login's use is logged at most hourly. That tells a lost phone from its twin, and hardly writes to disk."""
 HASH_BYTES: Final = 32
 
 LINK_IS_OVER: Final = (
@@ -52,17 +53,18 @@ def is_over(login: LoginRecord, *, wall_ns: int, elapsed_ns: int) -> bool:
     return wall_ns >= expiry_of(login) or (is_link(login) and elapsed_ns >= login.link_deadline_nano)
 
 
-def is_use_due(login: LoginRecord, wall_ns: int) -> bool:
-    """Return whether a login's recorded last use is a day old, so that a new use should be written to the log."""
-    return wall_ns - login.last_used_unix_nano >= USE_NOTED_EVERY_NS
-
-
 class LoginTable:
     """The logins and links of the cluster. Other modules only read its attributes."""
 
     def __init__(self) -> None:
         self.by_id: dict[str, LoginRecord] = {}
         self.by_hash: dict[bytes, LoginRecord] = {}
+        self.feature_level = features.FIRST
+
+    def is_use_due(self, login: LoginRecord, wall_ns: int) -> bool:
+        """Return whether a login's recorded last use is so old that a new use should be written to the log."""
+        every_ns = USE_NOTED_EVERY_NS if self.feature_level >= features.V0_9 else DAY_NS
+        return wall_ns - login.last_used_unix_nano >= every_ns
 
     def apply(self, change: login_pb2.ChangeLogins, *, elapsed_ns: int) -> list[str]:
         """Apply a change, and return the ids of the records that changed. Raises NotApplied, with nothing changed."""
@@ -141,7 +143,7 @@ class LoginTable:
         return changed
 
     def _use(self, login: LoginRecord, wall_ns: int) -> list[str]:
-        if is_link(login) or not is_use_due(login, wall_ns):
+        if is_link(login) or not self.is_use_due(login, wall_ns):
             return []
         self._put(copy_of(login, last_used_unix_nano=wall_ns))
         return [login.id]

@@ -114,13 +114,13 @@ async def test_a_login_lasts_90_days_from_its_last_use() -> None:
     assert await desk.logins.valid() == []
 
 
-async def test_using_a_login_writes_once_a_day() -> None:
+async def test_using_a_login_writes_once_an_hour() -> None:
     desk = Desk()
     cookie = await desk.log_in()
     for _ in range(3 * 24 * 6):
         desk.clock.now_ns += 600 * SECOND
         assert desk.logins.use(cookie) is not None
-    assert desk.entry_count == 2 + 3
+    assert desk.entry_count == 2 + 3 * 24
 
 
 async def test_a_login_works_while_its_use_cannot_be_written() -> None:
@@ -213,14 +213,14 @@ def change(time_ns=0, **fields):
 @pytest.mark.parametrize(
     ("is_link", "operation", "is_changed"),
     [
-        (False, change(DAY, use="i"), True),
-        (False, change(DAY - 1, use="i"), False),
+        (False, change(3_600 * SECOND, use="i"), True),
+        (False, change(3_600 * SECOND - 1, use="i"), False),
         (True, change(DAY, use="i"), False),
         (False, change(set_page_key={"id": "i", "page_key_hash": b"k"}), True),
         (True, change(set_page_key={"id": "i", "page_key_hash": b"k"}), False),
     ],
 )
-def test_only_a_login_notes_a_use_a_day_and_its_first_page_key(is_link, operation, is_changed):
+def test_only_a_login_notes_a_use_an_hour_and_its_first_page_key(is_link, operation, is_changed):
     node = Cluster()
     node.commit(change(create_link={"id": "i", "name": "n", "hash": bytes(32)}))
     node.commit(*[change(redeem={"link_hash": bytes(32), "cookie_hash": b"c" * 32})] * (not is_link))

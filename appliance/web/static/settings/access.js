@@ -159,7 +159,7 @@ export const LoginsSection = section(
       ...links.map((link) => loginRow(link, "its link was not opened yet")),
     ];
     return html`<${Items} rows=${rows} />
-      <p class="hint">For another browser of an owner, run <code>${loginCommand()}</code> on a node.</p>
+      <p class="hint">The last use may be up to an hour later than shown. For another browser of an owner, run <code>${loginCommand()}</code> on a node.</p>
       <div class="actions"><${ChangeButton} onPress=${addDisplay}>Add a display<//></div>`;
   },
 );
