@@ -27,7 +27,8 @@ def is_repeat(state: StateReads, operation: Operation) -> bool:
 
 def _has_alarm(state: StateReads, change: SetAlarm) -> bool:
     stored = state.alarms.rules.get(change.rule.name)
-    return stored is not None and stored.rule == rule_of(change.rule)
+    has_old_name = change.replaces.name != change.rule.name and change.replaces.name in state.alarms.rules
+    return stored is not None and stored.rule == rule_of(change.rule) and not has_old_name
 
 
 def _has_prices(state: StateReads, meter: PricesRecord) -> bool:

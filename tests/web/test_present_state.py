@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import time
+from urllib.parse import urlencode
 
 import httpx
 import pytest
@@ -15,11 +16,12 @@ from playwright.sync_api import expect
 from tests.process.support.forks import FORKS
 from tests.process.support.mqtt import Device
 from tests.process.support.nodes import wait_for
+from tests.system.browser.alarms import card, receiving, stored
 from tests.system.browser.chart import figure, route
 from tests.system.browser.connect import row
 from tests.system.browser.login import ROLE
 from tests.system.browser.settings import part
-from tests.system.browser.tour import ONE_EMPTY_NODE, card_of, press, sheet, touring
+from tests.system.browser.tour import ONE_EMPTY_NODE, card_of, field, press, sheet, touring
 
 pytestmark = pytest.mark.process
 
@@ -237,6 +239,65 @@ def test_settings_recovers_when_the_majority_is_back(page):
 
 
 # Actions
+
+
+@pytest.fixture(scope="module")
+def receiver(shared_page):
+    with receiving() as receiver:
+        call(shared_page, "LocalService/SetAlarmTarget", name="hook", kind="json", url=f"{receiver.url}/hook")
+        yield receiver
+
+
+def fire(tour, page, receiver, name: str) -> None:
+    call(page, "AlarmService/SetAlarm", alarm={"name": name, "sensor": name, "metric": "heat", "above": 5})
+    write_ago(tour, name, "heat", {0: 9})
+    wait_for("the notification", lambda: any(name in message for message in receiver.messages))
+    go(page, "#/alarms")
+
+
+def test_a_renamed_alarm_stays_muted_and_sends_nothing(tour, page, receiver):
+    fire(tour, page, receiver, "oven")
+    press(page, "Mute oven")
+    expect(sheet(page)).to_contain_text("sends only its end")
+    press(page, "Mute")
+    press(page, "Edit oven")
+    field(page, "Name").fill("stove")
+    press(page, "Save")
+    expect(card(page, "stove").locator(".pill")).to_have_text("Muted")
+    assert "oven" not in stored(tour)
+    history = call(page, "AlarmService/ListAlarms", history=True)["history"]
+    assert [event["alarm"] for event in history if event["sensor"] == "oven" and event["notices"]] == ["oven"]
+
+
+def test_the_receiver_of_a_firing_alarm_gets_an_end_when_it_is_edited(tour, page, receiver):
+    fire(tour, page, receiver, "kiln")
+    press(page, "Edit kiln")
+    field(page, "Limit").fill("50")
+    press(page, "Save")
+    expect(card(page, "kiln").locator(".pill")).to_have_text("Quiet")
+    wait_for("the end", lambda: any("kiln" in one and '"ringing": false' in one for one in receiver.messages))
+
+
+def test_a_stale_form_neither_replaces_an_alarm_nor_brings_one_back(tour, page):
+    write_ago(tour, "attic", "heat", {0: 1})
+    go(page, "#/alarms?" + urlencode({"new": "attic\nheat"}))
+    field(page, "Limit").fill("30")
+    field(page, "Name").fill("attic")
+    call(
+        page,
+        "AlarmService/SetAlarm",
+        alarm={"name": "attic", "sensor": "attic", "metric": "heat", "above": 40},
+    )
+    press(page, "Save")
+    expect(sheet(page)).to_contain_text("was made meanwhile")
+    assert stored(tour)["attic"]["above"] == 40
+    press(page, "Cancel")
+    press(page, "Edit attic")
+    field(page, "Limit").fill("35")
+    call(page, "AlarmService/DeleteAlarm", name="attic")
+    press(page, "Save")
+    expect(sheet(page)).to_contain_text("changed or deleted meanwhile")
+    assert "attic" not in stored(tour)
 
 
 def test_a_value_that_comes_after_a_replacement_is_offered_its_history(tour, page):

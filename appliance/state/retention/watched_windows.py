@@ -104,13 +104,16 @@ class AlarmWindows:
         state.set_unix_ns = now.unix_ns if now.unix_ns >= CLOCK_EARLIEST_UNIX_NANO else TIME_MAX
         state.first_new_ref = self._series.next_ref
 
-    def begin_now(self, instances: Iterable[AlarmInstance]) -> list[AlarmInstance]:
-        """Give new instances a cursor after all stored readings. Return those that continue one of a replaced rule."""
+    def begin_now(self, instances: Iterable[AlarmInstance], old_name: str = "") -> list[AlarmInstance]:
+        """Give new instances a cursor after all stored readings. Return those that continue one of a replaced rule.
+
+        old_name: the name of that rule, if it differs.
+        """
         continued = []
         for instance in instances:
             if instance.cursor or (source := self._source_of(instance)) is None:
                 continue
-            earlier = self._instances.by_key.get(instance.key)
+            earlier = self._instances.by_key.get((old_name or instance.key[0], *instance.key[1:]))
             if earlier and earlier.cursor:
                 continued.append(instance)
                 self._begin(instance, earlier.cursor)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance.errors import ConditionFailed
 from appliance.state.alarms.operations import mute_alarm, set_alarm, set_alarm_target
-from appliance.state.alarms.rules import Condition, Target
+from appliance.state.alarms.rules import Condition, Target, rule_message
+from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.alarms.home import FREEZER, MINUTE, SILENT, Home
 
 WARM = replace(FREEZER, for_ns=0)
@@ -35,25 +37,25 @@ def test_a_muted_alarm_that_gets_a_longer_time_waits_for_it(rule) -> None:
     longer = replace(rule, for_ns=24 * 60 * MINUTE)
     home.commit(mute_alarm(rule.name, for_ns=60 * MINUTE), set_alarm(longer))
     home.wait(23 * 60 * MINUTE)
-    assert told(home) == []
+    assert told(home) == [(False, ["phone"])]
     home.wait(60 * MINUTE)
-    assert told(home) == [(True, ["phone"])]
+    assert told(home)[1:] == [(True, ["phone"])]
 
 
 @pytest.mark.parametrize(
-    ("changes", "value", "state", "told_of_end"),
+    ("changes", "value", "state"),
     [
-        ({}, -5.0, "muted", [(False, ["phone"])]),
+        ({}, -5.0, "muted"),
         # Between its limits, the alarm stays bad only under the same condition.
-        ({}, -11.0, "muted", [(False, ["phone"])]),
-        ({"condition": Condition.BELOW, "limit": -30.0, "until": 0.0}, -11.0, "quiet", []),
-        ({"to": ("phone",)}, -5.0, "muted", []),
-        ({"for_ns": 15 * MINUTE}, -5.0, "muted", [(False, ["phone"])]),
-        ({"for_ns": 15 * MINUTE + 1}, -5.0, "running", []),
+        ({}, -11.0, "muted"),
+        ({"condition": Condition.BELOW, "limit": -30.0, "until": 0.0}, -11.0, "quiet"),
+        ({"to": ("phone",)}, -5.0, "muted"),
+        ({"for_ns": 15 * MINUTE}, -5.0, "muted"),
+        ({"for_ns": 15 * MINUTE + 1}, -5.0, "running"),
     ],
 )
 def test_a_muted_alarm_rings_on_after_an_edit_and_those_who_heard_of_it_hear_of_its_end(
-    changes, value, state, told_of_end
+    changes, value, state
 ) -> None:
     home = Home(FREEZER)
     home.read(-5.0)
@@ -63,4 +65,39 @@ def test_a_muted_alarm_rings_on_after_an_edit_and_those_who_heard_of_it_hear_of_
     assert home.state.alarms.state_counts(home.state.elapsed_ns) == {state: 1}
     home.read(-20.0)
     home.wait(15 * MINUTE)
-    assert told(home) == told_of_end
+    assert told(home) == [(False, ["phone"])]
+
+
+def replacing(old, new):
+    operation = set_alarm(new)
+    operation.set_alarm.replaces.CopyFrom(rule_message(old))
+    return operation
+
+
+def test_a_renamed_alarm_keeps_its_mute_and_its_place_at_the_limit(monkeypatch) -> None:
+    monkeypatch.setattr("appliance.limits.ALARM_RULES_MAX", 1)
+    home = Home(WARM)
+    home.read(-5.0)
+    home.commit(mute_alarm("freezer"), replacing(WARM, replace(WARM, name="chest")))
+    assert list(home.state.alarms.rules) == ["chest"]
+    assert home.state.alarms.state_counts(home.state.elapsed_ns) == {"muted": 1}
+    assert told(home) == []
+    home.read(-20.0)
+    home.wait(15 * MINUTE)
+    assert told(home) == [(False, ["phone"])]
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        replacing(FREEZER, replace(WARM, limit=-8.0)),
+        replacing(replace(WARM, name="gone"), replace(WARM, name="gone")),
+        replacing(WARM, replace(WARM, name=SILENT.name)),
+        Operation(set_alarm={"rule": rule_message(FREEZER), "if_new": True}),
+    ],
+)
+def test_an_alarm_is_not_set_against_its_expectation(operation) -> None:
+    home = Home(WARM, SILENT)
+    before = home.state.alarms.records()
+    assert isinstance(home.apply(operation).results[0].error, ConditionFailed)
+    assert home.state.alarms.records() == before

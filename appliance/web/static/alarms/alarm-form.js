@@ -1,6 +1,6 @@
 // The form that sets an alarm. It has every option of `raftberry alarm set`, and keeps what it does not change.
 
-import { call, get } from "../call.js";
+import { call, conditionally, get } from "../call.js";
 import { counted } from "../format.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
@@ -22,6 +22,9 @@ import { editTarget } from "./target-form.js";
  */
 
 const TYPING_MS = 200;
+const NAME_TAKEN = "An alarm of this name was made meanwhile, so nothing was done. Choose another name.";
+const CHANGED_MEANWHILE =
+  "This alarm was changed or deleted meanwhile, or its new name was taken, so nothing was done. Cancel to see how it is now.";
 
 /** @param {ProtoInput.Alarm} alarm @param {number} count */
 export const watchedText = (alarm, count) =>
@@ -116,11 +119,13 @@ function AlarmForm({ alarm, first, listed, found }) {
     if (!values.all_targets && !wanted.to.length) throw new Error("Choose a target under More options.");
     // Setting it again would end its ringing.
     if (alarm && JSON.stringify(wanted) === JSON.stringify(alarmOf(first, offered))) return;
-    await call("AlarmService/SetAlarm", { alarm: wanted });
-    if (alarm && name !== alarm.name) await call("AlarmService/DeleteAlarm", { name: alarm.name });
+    await conditionally(
+      call("AlarmService/SetAlarm", { alarm: wanted, ...(alarm ? { replaces: alarm } : { if_new: true }) }),
+      new Error(alarm ? CHANGED_MEANWHILE : NAME_TAKEN),
+    );
     if (values.also_silent && condition.offersSilence(values, alarm)) {
       const silent = { ...values, condition: "silent_nano", name: freeName(title, [...taken, name], "silent") };
-      await call("AlarmService/SetAlarm", { alarm: alarmOf(silent, offered) });
+      await call("AlarmService/SetAlarm", { alarm: alarmOf(silent, offered), if_new: true });
     }
     toast(`Saved “${name}”.`);
   }
@@ -158,7 +163,7 @@ function AlarmForm({ alarm, first, listed, found }) {
     </div>
     <${condition.ConditionFields} values=${values} series=${series} alarm=${alarm} />
     <${NameField} taken=${taken} suggested=${hasSeries && freeName(title, taken, condition.nameEnding(values, series))}
-      hint=${alarm && "Saving a change starts the alarm anew. It stays muted if it is."} />
+      hint=${alarm && "Saving a change ends the alarm, if it fires, and starts it anew. It stays muted if it is."} />
     <${Folded} title="More options" open=${hasOptions}>
       <${TimeField} name="repeat" label="Remind me while it fires" least_s=${60} none="Never" prefix="Every "
         usual_s=${[900, 3600, 6 * 3600, 86400]} />
