@@ -23,6 +23,8 @@ START_SUFFIX: Final = "/auto-from"
 NAMED_SERIES_MAX: Final = 3
 """The most refused series that a status names. Its text must stay readable on a phone."""
 
+SECRET_ADVICE: Final = "to change it, repeat `auto-forward on` or `forward` with the same URL and options"
+
 _CAUSE_CHARACTERS_MAX: Final = 32
 
 
@@ -36,12 +38,14 @@ class Cause(Enum):
     NEEDS_TLS = "it takes only encrypted requests"
     ADDRESS_REFUSED = "its address is not allowed"
     HTTP_STATUS = "it answers with an error"
+    SECRET_REFUSED = "it refuses the token or the password"
     HTML_PAGE = "a web page answers in place of a database"
     REDIRECT = "it sends to another address, which must be given instead"
     WRONG_PATH = "it stores nothing at this path"
     REFUSES_ALL = "it refuses every request"
     REFUSES_LINES = "it refuses the lines"
     OTHER_TYPE = "it holds another type in that field"
+    NOT_PERMITTED = "the token may not write that series"
     BEYOND_RETENTION = "the readings lie beyond its retention"
     PROCESS_FAILED = "the forwarding process does not work, and the leader's log says why"
 
@@ -114,7 +118,9 @@ def failure_text(status: ForwardStatus) -> str:
     # A newer `forward` may know further causes.
     known = Cause.__members__.get(status.cause.upper())
     text = known.value if known else "the request fails"
-    return f"{text} (status {status.status_code})" if status.status_code else text
+    if status.status_code:
+        text += f" (status {status.status_code})"
+    return f"{text}; {SECRET_ADVICE}" if known is Cause.SECRET_REFUSED else text
 
 
 def gap_text(series_count: int) -> str:

@@ -97,7 +97,10 @@ def test_it_moves_over_from_forward_takes_a_new_token_and_repeats_only_on_reques
 
     receiver.answer = lambda _: TAKEN if receiver.requests[-1][1] == "Token second" else (401, "not first")
     write(node, "hall", "late", [1.0])
-    wait_for("the cause", lambda: shown(node)["last_error"] == "it answers with an error (status 401)")
+    wait_for(
+        "the cause",
+        lambda: "it refuses the token or the password (status 401); to" in (shown(node)["last_error"] or ""),
+    )
     assert (shown(node)["state"], shown(node)["waiting"]) == ("failing", 1)
     assert "status 401" in auto_forward(node, *on, token="third", status=5)
     said = auto_forward(node, *on, token="second")
@@ -135,10 +138,11 @@ def test_a_restored_cluster_says_that_it_goes_on_and_does(
 
 
 def test_a_forward_by_hand_reports_a_refusal_until_it_is_killed(node: Node, receiver: LineReceiver) -> None:
-    receiver.answer = lambda lines: (400, "partial write: field type conflict dropped=1") if lines else TAKEN
-    write(node, "hall", "temperature", [1.0])
+    conflict = 400, "partial write: field type conflict dropped=1"
+    receiver.answer = lambda lines: conflict if "=1.0 " in "".join(lines) else TAKEN
+    write(node, "hall", "temperature", [1.0, 2.0], [1, 2])
     with Command("forward", receiver.url, "-e", node.client_address):
-        node.wait_problem("the receiver has refused 1 reading for good")
+        node.wait_problem("the receiver has refused at least 1 reading for good")
         assert "it holds another type in that field" in node.problems()
     wait_for("the problem to end", lambda: "forward" not in node.problems())
 

@@ -183,7 +183,7 @@ def _note_start(
     elif response.had_position and response.changed:
         note("it goes on from its position")
     elif not response.had_position and not request.HasField("start_unix_nano"):
-        note("it also sends the stored readings, but new readings go first")
+        note("it also sends the stored readings")
 
 
 def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settings:

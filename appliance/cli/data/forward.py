@@ -103,7 +103,7 @@ def forward(
 ) -> None:
     """Send all readings, and new ones as they come, to the database at URL in InfluxDB's line protocol.
 
-    The receiver may be InfluxDB, VictoriaMetrics, Telegraf or another cluster. Give its token in INFLUX_TOKEN, or a
+    The receiver may be InfluxDB, VictoriaMetrics or another cluster. Give its token in INFLUX_TOKEN, or a
     user's password in INFLUX_PASSWORD.
 
     The cluster stores the position that forwarding has reached, so the command can resume on any node. Each database

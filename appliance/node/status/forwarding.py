@@ -31,7 +31,10 @@ LOSS_SHOWN_NS: Final = DAY_NS
 _CLOCK_STEP_NS: Final = 60 * SECOND_NS
 """The unit in which a reporter's clock is corrected. In a finer one, each report would differ by its delay."""
 
-_REFUSALS: Final = (Cause.REFUSES_LINES.name, Cause.OTHER_TYPE.name, Cause.BEYOND_RETENTION.name)
+_REFUSALS: Final = [
+    cause.name
+    for cause in (Cause.REFUSES_LINES, Cause.OTHER_TYPE, Cause.NOT_PERMITTED, Cause.BEYOND_RETENTION)
+]
 
 
 class ForwardReports:
@@ -119,8 +122,8 @@ def _refused_text(who: str, status: ForwardStatus, now_ns: int) -> str:
         )
     if status.refused_count and now_ns - status.last_refused_unix_nano < LOSS_SHOWN_NS:
         facts.append(
-            f"the receiver has refused {counted(status.refused_count, spec=',')} for good, the last at "
-            f"{_time_text(status.last_refused_unix_nano)}"
+            f"the receiver has refused at least {counted(status.refused_count, spec=',')} for good, "
+            f"the last at {_time_text(status.last_refused_unix_nano)}"
         )
     # A later outage takes the place of a refusal's cause.
     cause = f". The last cause: {failure_text(status)}" if status.cause.upper() in _REFUSALS else ""

@@ -24,6 +24,10 @@ from raftberry.v1 import reading_pb2
 SMALL_SPAN_MAX: Final = 10_000
 """The most readings of a span that shares a query."""
 
+ORDERED_READINGS_MAX: Final = 30_000
+"""Up to this backlog, which takes a few requests, a series is sent in the order of time. A receiver's alarms skip
+readings that come after newer ones."""
+
 GROUP_SERIES_MAX: Final = 2_000
 GROUP_READINGS_MAX: Final = 1_000_000
 """The most series and readings of a shared query. They bound what a node holds for it, and for how long."""
@@ -97,18 +101,20 @@ class BacklogReader:
             self._round = None
         self._put_back()
 
+    def goes_first(self, key: SeriesKey) -> bool:
+        """Return whether a series has so small a backlog that its new readings wait behind it."""
+        if key not in self._backlog and key not in self.taken:
+            return False
+        return _is_ordered([*self._backlog.spans(key), self.taken.get(key, Span(0, 0, 0))])
+
     def recount(self, key: SeriesKey) -> None:
         """Correct the counts of a series' spans from the store."""
         spans = [self._counted(key, span) for span in self._backlog.spans(key)]
         self._backlog.replace(key, [span for span in spans if span])
 
     def _read_round(self) -> Generator[reading_pb2.Readings]:
-        """Read the smallest span of each series that is ready."""
-        sizes = {
-            key: min(span.size for span in spans)
-            for key, spans in self._backlog.items()
-            if self._is_ready(key)
-        }
+        """Read one span of each series that is ready."""
+        sizes = {key: _next_span(spans).size for key, spans in self._backlog.items() if self._is_ready(key)}
         small = sorted(key for key, size in sizes.items() if size <= SMALL_SPAN_MAX)
         large = sorted((key for key, size in sizes.items() if size > SMALL_SPAN_MAX), key=sizes.__getitem__)
         groups = [small] if small else []
@@ -145,7 +151,7 @@ class BacklogReader:
         """Read a span of each series with one query. Return the series that are left if the query was wasteful."""
         for key in filter(self._is_ready, keys):
             if spans := self._backlog.spans(key):
-                self.taken[key] = min(spans, key=lambda span: span.size)
+                self.taken[key] = _next_span(spans)
                 spans.remove(self.taken[key])
                 self._backlog.replace(key, spans)
         if not self.taken:
@@ -224,6 +230,14 @@ class BacklogReader:
         for key, span in self.taken.items():
             self._backlog.add(key, span)
         self.taken.clear()
+
+
+def _is_ordered(spans: list[Span]) -> bool:
+    return sum(span.size for span in spans) <= ORDERED_READINGS_MAX
+
+
+def _next_span(spans: list[Span]) -> Span:
+    return spans[0] if _is_ordered(spans) else min(spans, key=lambda span: span.size)
 
 
 def _common_prefix(names: list[str]) -> str:

@@ -1,13 +1,13 @@
 """Makes one attempt to deliver lines, and finds out which lines and series the receiver refuses.
 
-Invariant: a refused line is given up only if the receiver takes another line of the same series. Otherwise the fault
-may lie with the series or the receiver, and pass.
+Invariant: a refused line is given up only if it lies beyond the receiver's retention, or the receiver takes another
+line of the same series. Otherwise the fault may lie with the series or the receiver, and pass.
 """
 
 from __future__ import annotations
 
-import re
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -32,13 +32,11 @@ REFUSALS_IN_A_ROW_MAX: Final = 20
 REFUSED_REQUESTS_MAX: Final = 100
 """The most refused requests of one attempt. The other series wait for the next, so that new readings go between."""
 
-_DROPPED: Final = re.compile(r"dropped=(\d{1,9})")
-
 Lines = Mapping[SeriesKey, Sequence[str]]
 
 
 class Skipped(Struct, frozen=True):
-    """Lines that the receiver refuses for good: one that is known, or `count` of a partial write."""
+    """Lines that the receiver refuses for good: one that is known, or at least `count`."""
 
     refusal: Refused
     line: str = ""
@@ -102,7 +100,7 @@ class _Attempt:
         self, receiver: ReceiverConnection, lines: Lines, witnesses: Lines, outcome: Outcome
     ) -> None:
         self._receiver = receiver
-        self._lines = lines
+        self._lines = dict(lines)
         self._witnesses = witnesses
         self._outcome = outcome
         self._refused_requests = 0
@@ -128,31 +126,75 @@ class _Attempt:
             self._outcome.refused or self._outcome.line_count
         ):
             self._outcome.untried.update(keys)
-        elif len(keys) == 1:
-            self._send_one_series(keys[0])
-        elif self._post([line for key in keys for line in self._lines[key]]):
+            return
+        refusal = self._post([line for key in keys for line in self._lines[key]])
+        if refusal is None:
+            return
+        if refusal.failure.cause is Cause.BEYOND_RETENTION and self._give_up_old(keys, refusal):
+            if rest := [key for key in keys if self._lines[key]]:
+                self._send_series(rest)
+        elif len(keys) > 1:
             middle = len(keys) // 2
             self._send_series(keys[:middle])
             self._send_series(keys[middle:])
+        elif isinstance(refusal, PartlyRefused):
+            self._judge_partial_write(keys[0], refusal)
+        else:
+            self._isolate_lines(keys[0], refusal)
 
-    def _send_one_series(self, key: SeriesKey) -> None:
-        """Send the lines in order, and isolate those that are refused."""
+    def _give_up_old(self, keys: list[SeriesKey], refusal: Refused) -> bool:
+        """Find the receiver's retention by a binary search, and remove the lines beyond it. Return whether any are."""
+        by_time = {_time_of(line): line for key in keys for line in self._lines[key]}
+        times = sorted(by_time)
+
+        def is_within(time_ns: int) -> bool:
+            answer = self._request([by_time[time_ns]])
+            return answer is None or answer.failure.cause is not Cause.BEYOND_RETENTION
+
+        # Most requests of an old history lie beyond it as a whole.
+        old_count = bisect_left(times, True, key=is_within) if is_within(times[-1]) else len(times)
+        if not old_count:
+            return False
+        count = 0
+        for key in keys:
+            kept = [line for line in self._lines[key] if _time_of(line) > times[old_count - 1]]
+            count += len(self._lines[key]) - len(kept)
+            self._lines[key] = kept
+        self._outcome.skipped.append(Skipped(refusal, count=count))
+        return True
+
+    def _judge_partial_write(self, key: SeriesKey, refusal: PartlyRefused) -> None:
+        """Skip what the receiver has dropped of one series, unless that may be the whole series."""
+        lines = self._lines[key]
+        if self._takes_any(self._witnesses_of(key), []):
+            self._outcome.skipped.append(Skipped(refusal, count=refusal.count))
+            self._outcome.line_count += max(len(lines) - refusal.count - 1, 0)
+        else:
+            self._outcome.refused[key] = refusal
+
+    def _witnesses_of(self, key: SeriesKey) -> list[str]:
+        """Return the lines by which to try a series. None has a value that a later line replaces."""
+        lines = list({_time_of(line): line for line in self._lines[key]}.values())
+        return [*self._witnesses.get(key, ()), lines[-1], lines[len(lines) // 2], lines[0]]
+
+    def _isolate_lines(self, key: SeriesKey, first_refusal: Refused) -> None:
+        """Send the lines of a refused request in order, and isolate those that are refused."""
         lines = self._lines[key]
         # A series that was refused before is probably refused again, and is not worth twenty requests.
         suspects_max = 1 if key in self._witnesses else REFUSALS_IN_A_ROW_MAX
-        witnesses = [*self._witnesses.get(key, ()), lines[-1], lines[len(lines) // 2]]
+        witnesses = self._witnesses_of(key)
         suspects: list[Skipped] = []
         skipped: list[Skipped] = []
         is_taken = False
         pending = [lines]
         while pending:
             part = pending.pop()
-            refusal = self._post(part)
+            refusal = first_refusal if part is lines else self._post(part)
             if refusal and len(part) > 1:
                 pending += part[len(part) // 2 :], part[: len(part) // 2]
                 continue
             if refusal is None:
-                witnesses, is_taken = [part[0]], True
+                witnesses, is_taken = [part[-1]], True
             else:
                 suspects.append(Skipped(refusal, part[0]))
                 if pending and len(suspects) < suspects_max:
@@ -169,23 +211,40 @@ class _Attempt:
 
     def _takes_any(self, witnesses: list[str], suspects: list[Skipped]) -> bool:
         refused = {suspect.line for suspect in suspects}
-        return any(self._post([line]) is None for line in dict.fromkeys(witnesses) if line not in refused)
+        candidates = (line for line in dict.fromkeys(witnesses) if line not in refused)
+        return any(self._post([line], is_witness=True) is None for line in candidates)
 
-    def _post(self, lines: Sequence[str]) -> Refused | None:
-        """Send one request, and return the refusal if none of its lines was taken."""
+    def _post(self, lines: Sequence[str], *, is_witness: bool = False) -> Refused | None:
+        """Send one request, and return the refusal unless each of its lines was taken or given up."""
         outcome = self._outcome
-        try:
-            self._receiver.post("".join(lines).encode())
-        except PartlyRefused as refusal:
-            dropped = _DROPPED.search(str(refusal))
-            outcome.skipped.append(Skipped(refusal, count=max(int(dropped[1]), 1) if dropped else 1))
-        except Refused as refusal:
+        refusal = self._request(lines)
+        if refusal is None:
+            outcome.line_count += len(lines)
+        # InfluxDB names its retention only if it has no other complaint.
+        elif (
+            isinstance(refusal, PartlyRefused)
+            and refusal.failure.cause is Cause.BEYOND_RETENTION
+            and not is_witness
+        ):
+            outcome.skipped.append(Skipped(refusal, count=refusal.count))
+            outcome.line_count += max(len(lines) - refusal.count, 0)
+        else:
             self._refused_requests += 1
             outcome.was_bisected = True
             if isinstance(refusal, TooLarge) and len(lines) > 1:
                 outcome.lines_max = len(lines) // 2
             return refusal
-        outcome.line_count += len(lines)
         if self._break_count is None:
             self._break_count = self._receiver.break_count
         return None
+
+    def _request(self, lines: Sequence[str]) -> Refused | None:
+        try:
+            self._receiver.post("".join(lines).encode())
+        except Refused as refusal:
+            return refusal
+        return None
+
+
+def _time_of(line: str) -> int:
+    return int(line.rpartition(" ")[2])

@@ -65,6 +65,12 @@ _REFUSALS: Final = {
 }
 """InfluxDB's words for its usual refusals. They may stand only in its answer, which auto-forward does not show."""
 
+_DROPPED: Final = re.compile(rb"partial write.*dropped=(\d{1,9})", re.DOTALL)
+"""The count of a partial write. It stands at the end of a message that may be long."""
+
+_SCOPES_HEADER: Final = "x-raftberry-write-scopes"
+"""With it, a Raftberry's 403 means that the token is valid, but covers none of the request's series."""
+
 _DURABLE_BUILDS: Final = frozenset(("oss", "oss2", "ent", "cloud", "core", "enterprise"))
 """The values of X-Influxdb-Build of the servers that sync before they answer. Telegraf sets that header too."""
 
@@ -103,7 +109,11 @@ class Refused(Rejection):
 
 
 class PartlyRefused(Refused):
-    """The receiver has taken all lines but those that it names."""
+    """The receiver has dropped at least `count` lines. InfluxDB counts those of only one shard."""
+
+    def __init__(self, failure: Failure, text: str, count: int) -> None:
+        super().__init__(failure, text)
+        self.count = count
 
 
 class TooLarge(Refused):
@@ -220,19 +230,23 @@ class ReceiverConnection:
         status = answer.status
         is_success = 200 <= status < 300
         is_page = _is_page(answer)
-        # A proxy or a portal answers for a receiver that is away. A single 503 is usually its own, when it is busy.
-        if (
-            status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
-            or status == self._last_status == HTTPStatus.SERVICE_UNAVAILABLE
-            or (is_page and is_success)
-            or 300 <= status < 400
-        ):
+        is_about_lines = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY) or (
+            status == HTTPStatus.FORBIDDEN and _SCOPES_HEADER in answer.headers
+        )
+        # A database that names itself does so in its refusals too.
+        is_about_lines &= self.dialect in (None, Dialect.INFLUXDB, _dialect(answer.headers))
+        is_own = (is_success or is_about_lines) and not is_page
+        # A proxy or a portal may answer anything for a receiver that is away. These usually come while it runs.
+        is_limit = status in (HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.TOO_MANY_REQUESTS) or (
+            status == HTTPStatus.SERVICE_UNAVAILABLE != self._last_status
+        )
+        if not is_own and not is_limit:
             self.break_count += 1
         self._last_status = status
         # This page is a proxy's usual way to name its limit.
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
             raise TooLarge(Failure(Cause.REFUSES_LINES, status), "" if is_page else _reason(answer.content))
-        if not is_success and status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY):
+        if not is_success and not is_about_lines:
             raise _not_taken(answer)
         if is_page:
             raise NotTaken(Failure(Cause.HTML_PAGE, status))
@@ -241,11 +255,7 @@ class ReceiverConnection:
         self.dialect = _dialect(answer.headers)
         self.syncs_first = _syncs_first(self._receiver.path, answer.headers)
         if not is_success:
-            reason = _reason(answer.content)
-            cause = next(
-                (one for one, words in _REFUSALS.items() if words.search(reason)), Cause.REFUSES_LINES
-            )
-            raise (PartlyRefused if "partial write" in reason else Refused)(Failure(cause, status), reason)
+            raise _refusal(answer)
 
     def _exchange(self, body: bytes) -> Answer:
         """POST a body. Raises NotTaken on network errors. If a reused connection fails, a new one is tried once."""
@@ -316,10 +326,24 @@ def _network_failure(error: OSError) -> NotTaken:
     return NotTaken(Failure(cause), (error.strerror or "").lower() or str(error) or type(error).__name__)
 
 
+def _refusal(answer: Answer) -> Refused:
+    reason = _reason(answer.content)
+    cause = next((one for one, words in _REFUSALS.items() if words.search(reason)), Cause.REFUSES_LINES)
+    failure = Failure(Cause.NOT_PERMITTED if answer.status == HTTPStatus.FORBIDDEN else cause, answer.status)
+    if dropped := _DROPPED.search(answer.content):
+        return PartlyRefused(failure, reason, max(int(dropped[1]), 1))
+    return Refused(failure, reason)
+
+
 def _not_taken(answer: Answer) -> NotTaken:
     cause, reason = Cause.HTTP_STATUS, _reason(answer.content)
     if 300 <= answer.status < 400:
         cause, reason = Cause.REDIRECT, Cause.REDIRECT.value
+    elif answer.status == HTTPStatus.UNAUTHORIZED or (
+        answer.status == HTTPStatus.FORBIDDEN and not _is_page(answer)
+    ):
+        cause = Cause.SECRET_REFUSED
+        reason = f"{cause.value} ({reason})" if reason else cause.value
     return NotTaken(Failure(cause, answer.status), f"{answer.status} {reason}".strip(), answer.retry_after_s)
 
 

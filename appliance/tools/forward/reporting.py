@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from appliance.forwarding import NAMED_SERIES_MAX, ForwardStatus, gap_text
+from appliance.forwarding import NAMED_SERIES_MAX, SECRET_ADVICE, Cause, ForwardStatus, gap_text
 from appliance.tools.forward.backlog import SeriesKey
 from appliance.tools.forward.delivery import Outcome, Skipped
 from appliance.tools.forward.pacing import RefusedSeries
@@ -57,7 +57,7 @@ class Reporter:
         self._monotonic = monotonic
         self._time_ns = time_ns
         self.totals = Totals()
-        self.sent_count = 0
+        self.sent_count = self.refused_count = 0
         self.failure: Failure | None = None
         self._failing_since: tuple[float, int] | None = None
         self._last_refusal: Failure | None = None
@@ -74,7 +74,10 @@ class Reporter:
         self.failure = trouble.failure
         if self._failing_since is None:
             self._failing_since = self._monotonic(), self._time_ns()
-            self.say(f"{self.receiver} takes no readings: {self.reason(trouble)}. They wait in the cluster.")
+            advice = f"; {SECRET_ADVICE}" if trouble.failure.cause is Cause.SECRET_REFUSED else ""
+            self.say(
+                f"{self.receiver} takes no readings: {self.reason(trouble)}{advice}. They wait in the cluster."
+            )
 
     def answered(self, outcome: Outcome) -> None:
         """Record an attempt whose lines the receiver has judged."""
@@ -118,7 +121,7 @@ class Reporter:
 
     def summarise(self) -> None:
         if self._refusals.count:
-            self.say(f"requests that the receiver refused, wholly or in part: {self._refusals.count:,}")
+            self.say(f"readings that the receiver refused for good: at least {self.refused_count:,}")
         if self._lost_count:
             self.say(f"readings that were dropped or deleted before they were sent: {self._lost_count:,}")
 
@@ -146,6 +149,7 @@ class Reporter:
         )
 
     def _skipped(self, skipped: Skipped) -> None:
+        self.refused_count += skipped.count
         self.totals.refused_count += skipped.count
         self.totals.last_refused_unix_nano = self._time_ns()
         if not self._refusals.allows(self._monotonic()):

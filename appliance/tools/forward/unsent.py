@@ -9,6 +9,7 @@ Invariant: each selected reading up to `index` is durable, was given up as refus
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from itertools import chain
 from typing import Final
 
 from msgspec import Struct
@@ -53,6 +54,9 @@ class Unsent:
         self.unconfirmed = Unconfirmed()
         self._saving = saving
         self._memory_bytes = memory_bytes
+        self._replayed: set[SeriesKey] = set()
+        """The series of the backlog of which `without_backlog` has returned readings."""
+
         self.growing: set[SeriesKey] = set()
         """The series whose new readings have gone to the backlog since it last shrank."""
 
@@ -80,12 +84,14 @@ class Unsent:
         rest = []
         for readings in found:
             key = key_of(readings)
-            if key in self.backlog:
+            # An older value that waits in memory may be sent after the backlog.
+            if key in self.backlog and key not in self._replayed:
                 spans = Backlog()
                 spans.add_times(key, readings.time_unix_nano)
                 if self.backlog.covers(spans):
                     self._saving.note_added(spans)
                     continue
+                self._replayed.add(key)
             rest.append(readings)
         return rest
 
@@ -102,6 +108,13 @@ class Unsent:
         for group in self.unconfirmed.groups:
             group.after_index = None
         self.index = index
+
+    def queue_behind_backlog(self) -> None:
+        """Move the new readings of each series with a small backlog behind that."""
+        if self.backlog or self.reader.taken:
+            keys = {message.key for message in self.new.messages}
+            if behind := set(filter(self.reader.goes_first, keys)):
+                self.add_spans(self.new.remove(behind))
 
     def batch_of_new(self, limit: int) -> Batch:
         messages = self.new.take(limit)
@@ -203,23 +216,23 @@ class Unsent:
     def undelivered(self) -> Callable[[], Undelivered]:
         """Take a quick snapshot, and return a function that evaluates it in any thread."""
         index, messages, taken = self.index, tuple(self.new.messages), dict(self.reader.taken)
-        holders = self._holders()
-        new = [holder.spans.copy() for holder in holders if holder.after_index is not None]
-        old = [
+        backlogs = [
             # The next process would take for lost what was sent and dropped since the last save.
             self._saving.stored_backlog,
             self.backlog.copy(),
-            *(holder.spans.copy() for holder in holders if holder.after_index is None),
+            *(holder.spans.copy() for holder in self._holders()),
         ]
 
         def evaluate() -> Undelivered:
-            times = [spans[0].first for backlog in new for _, spans in backlog.items()]
-            common_ns = min((*times, *(message.first_time for message in messages)), default=TIME_MAX)
+            firsts = chain(
+                ((key, spans[0].first) for backlog in backlogs for key, spans in backlog.items()),
+                ((key, span.first) for key, span in taken.items()),
+                ((message.key, message.first_time) for message in messages),
+            )
             series_ns: dict[tuple[str, str], int] = {}
-            oldest = ((key, spans[0]) for backlog in old for key, spans in backlog.items())
-            for (sensor, metric, _), span in (*oldest, *taken.items()):
-                series_ns[sensor, metric] = min(span.first, series_ns.get((sensor, metric), TIME_MAX))
-            return Undelivered(index, common_ns, series_ns)
+            for (sensor, metric, _), first in firsts:
+                series_ns[sensor, metric] = min(first, series_ns.get((sensor, metric), TIME_MAX))
+            return Undelivered(index, TIME_MAX, series_ns)
 
         return evaluate
 

@@ -19,6 +19,7 @@ from appliance.tools.forward.reporting import REFUSALS_SHOWN, Reporter
 KEY = ("s", "m", False)
 LINES = [f"m,sensor=s value={number} {number}\n" for number in range(64)]
 BAD = Failure(Cause.REFUSES_LINES, 400)
+OLD = Failure(Cause.BEYOND_RETENTION, 400)
 AWAY = Failure(Cause.NO_CONNECTION)
 
 
@@ -85,7 +86,7 @@ def test_a_receiver_that_refuses_an_empty_request_alike_is_at_fault_itself():
 
 
 def test_many_refused_series_are_not_all_tried_at_once():
-    lines = {(str(number), "m", False): [f"{number}\n"] for number in range(1_000)}
+    lines = {(str(number), "m", False): [f"m value=1 {number}\n"] for number in range(1_000)}
     receiver = FakeReceiver(lambda lines: lines and Refused(BAD))
     outcome = deliver(receiver, lines, {})
     assert receiver.attempts <= REFUSED_REQUESTS_MAX + 1
@@ -93,10 +94,35 @@ def test_many_refused_series_are_not_all_tried_at_once():
     assert outcome.untried | outcome.refused.keys() == lines.keys()
 
 
-def test_a_partly_refused_body_is_not_sent_again():
-    receiver = FakeReceiver(lambda lines: PartlyRefused(BAD, "partial write: field type conflict dropped=3"))
+def test_a_count_of_lines_beyond_the_retention_is_believed():
+    receiver = FakeReceiver(lambda lines: PartlyRefused(OLD, "partial write", 3))
     outcome = deliver(receiver, {KEY: LINES}, {})
     assert (receiver.attempts, [skipped.count for skipped in outcome.skipped]) == (1, [3])
+
+
+@pytest.mark.parametrize(("bad", "skipped"), [(LINES, []), (LINES[5:8], [3])])
+def test_a_partial_write_skips_lines_but_never_a_whole_series(bad, skipped):
+    # As InfluxDB does, it counts only those of one shard.
+    receiver = FakeReceiver(lambda lines: set(bad) & set(lines) and PartlyRefused(BAD, "partial write", 3))
+    outcome = deliver(receiver, {KEY: LINES, ("t", "m", False): ["m,sensor=t value=1 1\n"]}, {})
+    assert ([one.count for one in outcome.skipped], list(outcome.refused)) == (
+        skipped,
+        [] if skipped else [KEY],
+    )
+    assert "m,sensor=t value=1 1\n" in receiver.taken
+    assert receiver.attempts <= 6
+
+
+@pytest.mark.parametrize(("old_count", "attempts_max"), [(1_000, 2), (700, 13), (1, 13)])
+def test_lines_beyond_the_retention_are_given_up_without_a_request_for_each(old_count, attempts_max):
+    lines = {(str(time), "m", False): [f"m,sensor={time} value=1 {time}\n"] for time in range(1_000)}
+    receiver = FakeReceiver(
+        lambda sent: any(int(one.split()[2]) < old_count for one in sent) and Refused(OLD)
+    )
+    outcome = deliver(receiver, lines, {})
+    assert ([one.count for one in outcome.skipped], outcome.refused) == ([old_count], {})
+    assert len(set(receiver.taken)) == outcome.line_count == 1_000 - old_count
+    assert receiver.attempts <= attempts_max
 
 
 def test_lines_before_a_lost_connection_do_not_count_as_delivered():
@@ -149,7 +175,7 @@ def test_refusals_that_go_on_are_still_shown_from_time_to_time():
     said, clock = [], [0]
     reporter = reporter_of(said, clock)
     for clock[0] in [0] * 30 + [600]:
-        reporter.answered(Outcome(0, skipped=[Skipped(PartlyRefused(BAD, "partial write"))]))
+        reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "partial write"))]))
     assert said[REFUSALS_SHOWN + 1 :] == ["big refuses readings for good, 31 times so far: partial write"]
 
 

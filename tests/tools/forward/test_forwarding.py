@@ -6,7 +6,7 @@ import pytest
 
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tools.forward import forwarding
-from tests.tools.forward.model import BEGIN_NS, SECOND, World
+from tests.tools.forward.model import BEGIN_NS, SECOND, World, message
 
 pytestmark = pytest.mark.slow
 
@@ -95,6 +95,46 @@ def test_an_outage_beyond_the_log_repeats_nothing_between_an_import_and_the_pres
     world.run(70)
     assert (world.has_arrived(), world.receiver.repeated_count()) == (True, 0)
     assert (world.forwarding.status.waiting_since_unix_nano, world.forwarding.status.is_failing) == (0, False)
+
+
+@pytest.mark.parametrize("every_s", [1, 100])
+def test_a_series_arrives_in_the_order_of_time_after_an_outage(every_s):
+    world = started()
+    world.receiver.is_down = True
+    write_for(world, 400, every_s=every_s)
+    world.receiver.is_down = False
+    write_for(world, 100)
+    world.run(10)
+    times = [int(line.split()[2]) for _, line in world.receiver.taken]
+    assert (world.has_arrived(), times) == (True, sorted(times))
+
+
+@pytest.mark.parametrize("count", [10, 40_000])
+def test_an_old_value_of_the_log_does_not_overtake_its_correction_in_the_backlog(count):
+    world = World()
+    history(world, PUMP, count)
+    world.receiver.is_down = True
+    world.start()
+    world.run(5)
+    world.kill()
+    spike = min(world.cluster.series[PUMP])
+    world.cluster.write({PUMP: {spike: 9999.0, world.time_ns(): 1.0}})
+    world.cluster.write({PUMP: {spike: 2.5}})
+    world.receiver.is_down = False
+    for _ in range(20):
+        world.cluster.log.insert(-2, [message(DOOR, {1: 1.0})])
+    world.start()
+    world.run(60)
+    assert world.receiver.series()[PUMP] == world.cluster.series[PUMP]
+
+
+def test_a_reading_with_an_unset_clock_holds_the_retention_of_only_its_series():
+    world = started()
+    world.receiver.is_down = True
+    world.cluster.write({DOOR: {1: 1.0}})
+    world.run(5)
+    held = world.forwarding.undelivered()
+    assert (held.common_ns, held.series_ns) == (TIME_MAX, {DOOR[:2]: 1})
 
 
 def test_a_successor_knows_how_many_readings_wait_since_when():

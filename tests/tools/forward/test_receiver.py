@@ -56,7 +56,10 @@ def answering(receiver, path, status, headers, body):
         ("/ping", 204, INFLUXDB, b"", Cause.WRONG_PATH),
         ("/health", 200, VICTORIAMETRICS, b"OK", Cause.WRONG_PATH),
         ("/write", 302, {}, b"", Cause.REDIRECT),
-        ("/write", 401, INFLUXDB, b"{}", Cause.HTTP_STATUS),
+        ("/write", 401, INFLUXDB, b"{}", Cause.SECRET_REFUSED),
+        ("/write", 403, INFLUXDB, b"{}", Cause.SECRET_REFUSED),
+        ("/write", 403, HTML, PAGE, Cause.HTTP_STATUS),
+        ("/write", 403, {"X-Raftberry-Write-Scopes": "boiler*"}, b"", "refused"),
     ],
 )
 def test_an_answer_is_judged(receiver, path, status, headers, body, verdict):
@@ -103,6 +106,28 @@ def test_only_a_known_database_is_trusted_to_have_synced(receiver, path, headers
 def test_a_trial_passes_a_database_that_only_dislikes_empty_requests(receiver, status, body, cause):
     failure = try_receiver(answering(receiver, "/write", status, {}, body))
     assert (failure and failure.cause) == cause
+
+
+@pytest.mark.parametrize(
+    ("status", "break_count"), [(530, 1), (404, 1), (500, 1), (400, 1), (429, 0), (503, 0)]
+)
+def test_an_error_of_a_proxy_is_no_sign_of_life(receiver, status, break_count):
+    connection = ReceiverConnection(answering(receiver, "/write", 204, VICTORIAMETRICS, b""))
+    connection.post(b"")
+    answering(receiver, "/write", status, {}, b"error code: 1033")
+    with pytest.raises(NotTaken):
+        connection.post(b"")
+    connection.close()
+    assert connection.break_count == break_count
+
+
+def test_the_count_of_a_partial_write_is_found_at_the_end_of_a_long_message(receiver):
+    body = b"partial write: " + b"x" * 1_000 + b" dropped=4321 for database: a"
+    connection = ReceiverConnection(answering(receiver, "/write", 422, INFLUXDB, body))
+    with pytest.raises(Refused) as refused:
+        connection.post(b"m value=1 1\n")
+    connection.close()
+    assert refused.value.count == 4321
 
 
 def test_a_receiver_shows_no_secret():
