@@ -50,7 +50,8 @@ INNER_ORDER = {
         "broker/server", "alarms",
     ],
     "influxql": [
-        "engine", "", "incomplete/dropped", "execution", "incomplete", "tables", "corrected", "select", "handler",
+        "engine", "", "incomplete/dropped", "incomplete/losses", "execution", "incomplete", "tables",
+        "corrected", "select", "handler",
     ],
     "replication": [
         "serving/interfaces", "", "clocks", "space", "writes", "snapshots", "membership/hints", "membership/contacts",

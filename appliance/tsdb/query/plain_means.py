@@ -220,8 +220,17 @@ class PlainMeans:
             return signs
         long = np.flatnonzero(is_long)
         after = long + count - 1
-        signs[long] = self._after_closings(known, after, intervals_ns[long])
-        if (is_short_run := (signs[long] < 0) & (after > 0) & is_quick[after - 1]).any():
+        has_rows = known.sizes.max() > 1
+        since = known.ends[np.maximum(after - BURST_INTERVALS, 0)]
+        # Without rows, a glance rules out most pauses of a sensor that reports only changes.
+        is_open = ((known.ends[after] - since).view(np.uint64) < _SLOW_CLOSING_NS) | has_rows
+        if is_open.any():
+            signs[long[is_open]] = self._after_closings(known, after[is_open], intervals_ns[long[is_open]])
+        # A run that oscillates has three readings at least.
+        is_short_run = (
+            (signs[long] < 0) & (after > 1) & is_quick[after - 1] & is_quick[np.maximum(after - 2, 0)]
+        )
+        if is_short_run.any():
             is_timed = np.isin(
                 known.ends[after[is_short_run]], _timed_ends(self._with_neighbours(piece, items))
             )
@@ -288,6 +297,9 @@ def held_by_counts(means: Columns, counts: Columns, numbering: Numbering, weight
 
 def can_judge(rows: Summaries) -> Mask:
     """Return of which rows it is clear whether bursts fill them. The others must be decoded."""
+    is_stream: Mask = rows.longest_ns < STREAM_NS
+    if is_stream.all():
+        return is_stream
     means_ns = _mean_intervals_ns(rows)
     # Short bursts by a timer put one of the longest intervals among the first, and halve the mean interval at least.
     has_period = rows.opening_ns >= (1 - TIMER_JITTER) * rows.longest_ns
@@ -296,7 +308,7 @@ def can_judge(rows: Summaries) -> Mask:
     # Far slower than its bursts, a row has slow readings between them, or pauses that kept their weight.
     is_mixed = (rows.pause_ns > 0) & (means_ns >= BURST_INTERVALS * _paces_ns(rows)) & (means_ns < STREAM_NS)
     is_large = rows.valid_count + rows.nan_count >= JUDGED_READINGS
-    can: Mask = (rows.longest_ns < STREAM_NS) | (is_large & ~may_be_timed & ~is_mixed)
+    can: Mask = is_stream | (is_large & ~may_be_timed & ~is_mixed)
     return can
 
 
@@ -308,11 +320,14 @@ def _items_of(piece: Summarized) -> tuple[_Items, Integers]:
     """Merge the readings and the rows of a piece. Return them with the index of each row."""
     times, values = piece.readings.times, piece.readings.values.astype(np.float64, copy=False)
     is_valid = ~np.isnan(values)
-    items = _Items(times, times, is_valid.astype(np.int64), np.where(is_valid, values, 0))
+    sums = values if is_valid.all() else np.where(is_valid, values, 0)
+    items = _Items(times, times, is_valid.astype(np.int64), sums)
     if (rows := piece.rows) is None:
         return items, np.empty(0, np.int64)
+    of_rows = _Items(rows.begin, rows.end, rows.valid_count, rows.float_sum)
+    if not len(times):
+        return of_rows, np.arange(rows.row_count)
     at = times.searchsorted(rows.begin)
-    of_rows = rows.begin, rows.end, rows.valid_count, rows.float_sum
     merged = _Items._make(np.insert(own, at, other) for own, other in zip(items, of_rows, strict=True))
     return merged, at + np.arange(len(at))
 
