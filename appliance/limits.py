@@ -67,6 +67,12 @@ KEYS_MAX: Final = 100_000
 KEY_VALUE_BYTES_MAX: Final = 64 * MIB
 """The total size of keys and values, which are kept in memory."""
 
+TRANSACTION_KEYS_MAX: Final = 128
+"""The most conditions of a transaction, and the most keys that it changes. It is applied without yielding."""
+
+TRANSACTION_BYTES_MAX: Final = MIB
+"""The total size of the values in a transaction. On a slow link, all other writes wait behind its entry."""
+
 SERIES_MAX: Final = 100_000
 """All series are kept in memory."""
 

@@ -111,6 +111,11 @@ ROWS: Final = (
         f"{limits.KEYS_MAX:,}, with {size(limits.VALUE_BYTES_MAX)} per value and "
         f"{size(limits.KEY_VALUE_BYTES_MAX)} in total",
     ),
+    (
+        "A transaction of keys",
+        f"{limits.TRANSACTION_KEYS_MAX} conditions, {limits.TRANSACTION_KEYS_MAX} puts and deletes together, and "
+        f"{size(limits.TRANSACTION_BYTES_MAX)} of values",
+    ),
     ("[Wired sensors](../write/wired.md) of a node", f"{limits.WIRED_SENSORS_MAX}"),
     (
         "[Spool](mqtt.md#without-a-majority) of a node, for its broker and its wired sensors",

@@ -56,17 +56,27 @@ def log_change(action: str, caller: str, peer: str, *subject: Message, outcome: 
     """Log a change, with the fields of the messages in `subject` that are no secret."""
     pairs = list(dict.fromkeys(pair for one in subject for pair in islice(_pairs(one), PAIRS_MAX + 1)))
     words = [f"action={action}", *pairs[:PAIRS_MAX], *(["…"] if pairs[PAIRS_MAX:] else [])]
-    log.info(
-        "admin_change %s caller=%s from=%s outcome=%s", " ".join(words), _word(caller), _word(peer), outcome
-    )
+    _log_line(" ".join(words), caller, peer, outcome)
+
+
+def log_key_change(action: str, key: str, caller: str, peer: str, outcome: str) -> None:
+    _log_line(f"action={action} key={_word(key)}", caller, peer, outcome)
+
+
+def peer_of_call(context: Context) -> str:
+    peer = unquote(context.peer())
+    return "socket" if peer.startswith("unix") else peer
+
+
+def _log_line(subject: str, caller: str, peer: str, outcome: str) -> None:
+    log.info("admin_change %s caller=%s from=%s outcome=%s", subject, _word(caller), _word(peer), outcome)
 
 
 async def _logged(
     action: str, behaviour: Callable[[Any, Context], Awaitable[Message]], request: Message, context: Context
 ) -> Message:
-    peer = unquote(context.peer())
     caller = "invite" if isinstance(request, JOIN.request) else present_caller().label
-    write = partial(log_change, action, caller, "socket" if peer.startswith("unix") else peer, request)
+    write = partial(log_change, action, caller, peer_of_call(context), request)
     try:
         response = await behaviour(request, context)
     except NotApplied:

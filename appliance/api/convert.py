@@ -174,6 +174,8 @@ def key_value_message(record: KeyRecord | KeyEvent) -> key_value_pb2.KeyValue:
         mod_revision=record.mod_revision,
         version=record.version,
         ttl_seconds=record.ttl_seconds,
+        changed_unix_nano=record.changed_unix_ns,
+        changed_by=record.changed_by,
     )
 
 

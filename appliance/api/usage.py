@@ -10,13 +10,14 @@ from appliance.api.access import AUTHORIZATION_KEY
 from appliance.api.calls import Context
 from appliance.api.write.arrivals import host_of
 from appliance.node.standby import AnyNode
-from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, Token
+from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, TRANSACT, Token
 
 _OF_SENSORS: Final = frozenset(
     method.path
     for method in METHODS
     if method.token is Token.ANY and method.name.startswith(("ReadingService", "KeyValueService"))
 )
+_CONDITIONAL: Final = (PUT.path, DELETE.path, TRANSACT.path)
 REFUSALS: Final = (
     StatusCode.UNAUTHENTICATED,
     StatusCode.PERMISSION_DENIED,
@@ -40,7 +41,7 @@ def note_call(node: AnyNode, call: Context) -> None:
     token = node.usage.note_token(str(metadata.get(AUTHORIZATION_KEY, "")), address, agent)
     code = call.code()
     # A program that contends for a lock fails its condition all day, which would hide a true refusal.
-    is_contention = code is StatusCode.FAILED_PRECONDITION and call.method in (PUT.path, DELETE.path)
+    is_contention = code is StatusCode.FAILED_PRECONDITION and call.method in _CONDITIONAL
     if code in REFUSALS and not is_contention:
         node.usage.note_refusal(token, call.details())
     elif call.method in _OF_SENSORS:

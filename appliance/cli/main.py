@@ -214,6 +214,8 @@ def cli() -> None:
 def run(arguments: Sequence[str]) -> int:
     """Run a command line and return its exit status. Never raises, unless RAFTBERRY_TRACEBACK is set."""
     guard_streams()
+    # A program that a command starts gets the environment of the user.
+    environment = dict(os.environ)
     # gRPC reads this when the command imports it. Its own log lines are not meant for users.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     os.environ[CIPHERS_VARIABLE] = RESTRICTED_CIPHERS
@@ -221,7 +223,7 @@ def run(arguments: Sequence[str]) -> int:
     # No command does linear algebra, and each idle thread of numpy's OpenBLAS would spin for 0.1 s at its start.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     try:
-        status = cli.main(args=list(arguments), prog_name="raftberry", standalone_mode=False)
+        status = cli.main(args=list(arguments), prog_name="raftberry", standalone_mode=False, obj=environment)
         sys.stdout.flush()
     except ReaderGone:
         abandon_output()

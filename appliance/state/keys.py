@@ -8,26 +8,26 @@ Loop thread only.
 from __future__ import annotations
 
 import heapq
+import sys
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
-from appliance.names.globs import check_name
-from appliance.state.results import KeyRecord, StateOptions
+from appliance.errors import ConditionFailed, Overloaded
+from appliance.state.results import KeyChange, KeyRecord, StateOptions
+from appliance.state.transactions import check_transaction
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.capture import CAPTURED_PER_STEP, drain
-from raftberry.internal.v1 import command_pb2
+from raftberry.internal.v1.command_pb2 import TransactKeys
 
 ELAPSED_MAX: Final = (1 << 63) - 1
 """The greatest elapsed time and deadline (292 years), whatever a command claims."""
 
 
-_RECORD_OVERHEAD: Final = 60
-"""The estimated stored size of a key's revisions and envelope, besides key and value."""
+_RECORD_OVERHEAD: Final = 80
+"""The estimated stored size of a key's revisions, last change and envelope, besides key and value."""
 
 _KEY: Final = attrgetter("key")
 
@@ -64,10 +64,27 @@ class KeyTable:
         self.changed_bytes = 0
         return changes
 
-    def put(self, put: command_pb2.PutKey, *, elapsed_ns: int) -> KeyRecord:
-        """Put a key. Raises NotApplied, with nothing changed."""
+    def transact(
+        self, transaction: TransactKeys, *, ordinal: int, elapsed_ns: int, unix_ns: int, caller: str
+    ) -> list[KeyChange]:
+        """Apply a transaction, and return its changes, puts first. Raises NotApplied, with nothing changed."""
+        check_transaction(transaction)
+        for condition in transaction.conditions:
+            _check_condition(condition, self.records.get(condition.key))
+        self._check_room(transaction)
+        changes = []
+        for item, put in enumerate(transaction.puts):
+            record = self._put(put, elapsed_ns, unix_ns, caller)
+            changes.append(
+                KeyChange(ordinal, item, record.mod_revision, record.create_revision, record.version)
+            )
+        for item, key in enumerate(transaction.deletes, len(changes)):
+            if (revision := self._delete(key)) is not None:
+                changes.append(KeyChange(ordinal, item, revision))
+        return changes
+
+    def _put(self, put: TransactKeys.Put, elapsed_ns: int, unix_ns: int, caller: str) -> KeyRecord:
         old = self.records.get(put.key)
-        self._check_put(put, old)
         self.revision += 1
         deadline = min(elapsed_ns + put.ttl_seconds * SECOND_NS, ELAPSED_MAX) if put.ttl_seconds else None
         record = KeyRecord(
@@ -78,16 +95,16 @@ class KeyTable:
             version=old.version + 1 if old else 1,
             ttl_seconds=put.ttl_seconds,
             deadline_ns=deadline,
+            changed_unix_ns=unix_ns,
+            changed_by=sys.intern(caller),
         )
         self._store(record)
         self._note_change(put.key, record)
         return record
 
-    def delete(self, key: str, *, if_mod_revision: int | None) -> int | None:
-        """Delete a key. Return the delete's revision, or None if there was no such key. Raises ConditionFailed."""
+    def _delete(self, key: str) -> int | None:
+        """Delete a key. Return the delete's revision, or None if there was no such key."""
         old = self.records.get(key)
-        if if_mod_revision is not None:
-            _check_condition(key, old, if_mod_revision)
         if old is None:
             return None
         self.revision += 1
@@ -103,7 +120,7 @@ class KeyTable:
         record = self.records.get(key)
         if record is None or record.mod_revision != mod_revision or record.deadline_ns is None:
             return None
-        return self.delete(key, if_mod_revision=None)
+        return self._delete(key)
 
     def list_prefix(self, prefix: str, *, limit: int) -> list[KeyRecord]:
         """Return the records whose key has a prefix, sorted by key. A limit of 0 means all.
@@ -131,19 +148,19 @@ class KeyTable:
         self._drop_stale()
         return self._deadlines[0][0] if self._deadlines else None
 
-    def _check_put(self, put: command_pb2.PutKey, old: KeyRecord | None) -> None:
-        check_name("key", put.key)
-        if len(put.value) > limits.VALUE_BYTES_MAX:
-            raise InvalidArgument(
-                "value", f"{len(put.value)} bytes; a value has at most {limits.VALUE_BYTES_MAX}"
-            )
-        if put.HasField("if_mod_revision"):
-            _check_condition(put.key, old, put.if_mod_revision)
-        if old is None and len(self.records) >= self._options.keys_max:
-            raise Overloaded(
-                f"there are {len(self.records)} keys, the limit: nothing was put; delete keys first"
-            )
-        size = self.size_bytes - (_size(old) if old else 0) + len(put.key.encode()) + len(put.value)
+    def _check_room(self, transaction: TransactKeys) -> None:
+        """Raise Overloaded if the keys would be beyond a limit after a transaction that puts some."""
+        if not transaction.puts:
+            return
+        records = self.records
+        replaced = [records[put.key] for put in transaction.puts if put.key in records]
+        deleted = [records[key] for key in transaction.deletes if key in records]
+        added_count = len(transaction.puts) - len(replaced) - len(deleted)
+        if added_count > 0 and len(records) + added_count > self._options.keys_max:
+            limit = "the limit" if added_count == 1 else f"and {added_count} more pass the limit"
+            raise Overloaded(f"there are {len(records)} keys, {limit}: nothing was put; delete keys first")
+        size = self.size_bytes - sum(map(_size, replaced + deleted))
+        size += sum(len(put.key.encode()) + len(put.value) for put in transaction.puts)
         if size > self._options.key_value_bytes_max:
             raise Overloaded(
                 f"keys and values would have {size} bytes (limit {self._options.key_value_bytes_max}): "
@@ -227,9 +244,12 @@ def _stored_size(record: KeyRecord | None) -> int:
     return 0 if record is None else _RECORD_OVERHEAD + _size(record)
 
 
-def _check_condition(key: str, record: KeyRecord | None, if_mod_revision: int) -> None:
-    found = record.mod_revision if record else 0
-    if found != if_mod_revision:
-        is_now = f"has mod_revision {found}" if found else "does not exist"
-        wanted = f"mod_revision {if_mod_revision}" if if_mod_revision else "no such key"
-        raise ConditionFailed(f"key {key} {is_now}, the condition wants {wanted}: nothing was changed")
+def _check_condition(condition: TransactKeys.Condition, record: KeyRecord | None) -> None:
+    field = "create_revision" if condition.is_of_creation else "mod_revision"
+    found = getattr(record, field) if record else 0
+    if found != condition.revision:
+        is_now = f"has {field} {found}" if found else "does not exist"
+        wanted = f"{field} {condition.revision}" if condition.revision else "no such key"
+        raise ConditionFailed(
+            f"key {condition.key} {is_now}, the condition wants {wanted}: nothing was changed"
+        )

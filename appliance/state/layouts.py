@@ -15,7 +15,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
                                               details indexes >Q, then fingerprints >I, then results >Q
                producer id, *, token          format 2: the same, then details subjects >Q
     keys       key                            >QQQQQ create, mod, version, ttl s, deadline ns (2^64-1: none);
-                                              the value
+                                              format 2: >q time of the last put, text caller; the value
     outcomes   >Q index                       >II skipped, changes; >I each; >IIQQQ ordinal, item, mod,
                                               create, version each
 
@@ -27,6 +27,7 @@ Pure functions, called on any thread.
 from __future__ import annotations
 
 import struct
+import sys
 from array import array
 from typing import Final
 
@@ -58,6 +59,8 @@ _OUTCOME: Final = struct.Struct(">II")
 _CHANGE: Final = struct.Struct(">IIQQQ")
 _META_WITH_STATS: Final = 2
 _PRODUCER_WITH_SUBJECTS: Final = 2
+_KEY_WITH_CALLER: Final = 2
+_CHANGED: Final = struct.Struct(">q")
 _LEVEL: Final = struct.Struct(">H")
 _DELETE_COUNT: Final = struct.Struct(">Q")
 _TIMES: Final = struct.Struct(">qq")
@@ -208,13 +211,17 @@ def encode_key(record: KeyRecord) -> bytes:
     numbers = _KEY.pack(
         record.create_revision, record.mod_revision, record.version, record.ttl_seconds, deadline
     )
-    return _FORMAT + numbers + record.value
+    if not (record.changed_unix_ns or record.changed_by):
+        return _FORMAT + numbers + record.value
+    changed = _CHANGED.pack(record.changed_unix_ns) + encode_text(record.changed_by)
+    return bytes([_KEY_WITH_CALLER]) + numbers + changed + record.value
 
 
 def decode_key(key: bytes, record: bytes) -> KeyRecord:
     def read(cursor: Cursor) -> KeyRecord:
         create, mod, version, ttl_seconds, deadline = cursor.unpack(_KEY)
         check_countable(mod, version)
+        changed_ns, caller = (cursor.unpack(_CHANGED)[0], cursor.text()) if has_caller else (0, "")
         return KeyRecord(
             key=key.decode(),
             value=cursor.rest(),
@@ -223,9 +230,12 @@ def decode_key(key: bytes, record: bytes) -> KeyRecord:
             version=version,
             ttl_seconds=ttl_seconds,
             deadline_ns=None if deadline == _NO_DEADLINE else deadline,
+            changed_unix_ns=changed_ns,
+            changed_by=sys.intern(caller),
         )
 
-    return decode("keys", key, record, read)
+    has_caller = record[:1] == bytes([_KEY_WITH_CALLER])
+    return decode("keys", key, record, read, wanted=_KEY_WITH_CALLER if has_caller else FORMAT)
 
 
 def encode_outcome(outcome: EntryOutcome) -> bytes:

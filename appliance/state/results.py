@@ -33,8 +33,8 @@ class StateOptions(TsdbOptions, frozen=True):
 class OperationResult(Struct, frozen=True):
     """The result of one operation. Its index in Applied.results is the operation's ordinal.
 
-    `index` and `term` are those of the applied entry. `error` is raised to the caller of a REFUSED operation. A Put
-    sets `mod_revision`, a Delete that found its key sets `deleted`, and DeleteMatchingSeries sets `series_count`.
+    `index` and `term` are those of the applied entry. `error` is raised to the caller of a REFUSED operation. A change
+    of keys sets `mod_revision`, that of its first put, and `deleted_count`. DeleteMatchingSeries sets `series_count`.
     ChangeBroker and SetDiscovery set `skipped_count`, the number of their changes that were beyond a limit.
     ChangeCorrections sets `correction_id`.
 
@@ -47,7 +47,7 @@ class OperationResult(Struct, frozen=True):
     term: int
     error: NotApplied | None = None
     mod_revision: int = 0
-    deleted: bool = False
+    deleted_count: int = 0
     series_count: int = 0
     skipped_count: int = 0
     correction_id: int = 0
@@ -56,13 +56,18 @@ class OperationResult(Struct, frozen=True):
     def is_duplicate(self) -> bool:
         return self.verdict is Verdict.DUPLICATE
 
+    @property
+    def deleted(self) -> bool:
+        return self.deleted_count > 0
+
 
 class KeyChange(Struct, frozen=True, gc=False):
     """The revisions that one operation gave to one key.
 
     The command itself has the key and its value.
 
-    `item` is its index in ExpireKeys.keys, or else 0. `create_revision` and `version` are 0 for a delete.
+    `item` is its index in ExpireKeys.keys, or in the puts and then the deletes of a transaction. `create_revision`
+    and `version` are 0 for a delete.
     """
 
     ordinal: int
@@ -150,6 +155,9 @@ class KeyRecord(Struct, frozen=True, gc=False):
     version: int
     ttl_seconds: int = 0
     deadline_ns: int | None = None
+    changed_unix_ns: int = 0
+    changed_by: str = ""
+    """The time and the caller of the last put, unless that was below features.V0_9."""
 
 
 class KeyEventKind(Enum):
@@ -159,7 +167,7 @@ class KeyEventKind(Enum):
 
 
 class KeyEvent(Struct, frozen=True):
-    """A change of a key. A delete or expiry has only key and mod_revision, the revision of the delete."""
+    """A change of a key. A delete or expiry has no value, and its mod_revision is the revision of the delete."""
 
     kind: KeyEventKind
     key: str
@@ -168,6 +176,8 @@ class KeyEvent(Struct, frozen=True):
     create_revision: int = 0
     version: int = 0
     ttl_seconds: int = 0
+    changed_unix_ns: int = 0
+    changed_by: str = ""
 
 
 class EntryEffects(Struct, frozen=True):

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from google.protobuf.descriptor import Descriptor
 
-from appliance.api import change_log
+from appliance.api import change_log, key_changes
 from appliance.errors import OutcomeUnknown
 from appliance.host.journald import FIELDS_MAX, fields_of
 from appliance.node.access.access import Access
@@ -53,10 +53,38 @@ async def test_a_unit_is_logged_although_any_writer_may_set_it(api: Api, caplog)
 
 async def test_reads_writes_and_refusals_leave_no_line(api: Api, caplog) -> None:
     await api.call(methods.LIST_TOKENS)
-    await api.call(methods.PUT, key="k")
+    await api.call(methods.PUT, key="k", ttl_seconds=5)
+    await api.call(methods.DELETE, key="k")
+    await api.call(methods.DELETE, key="missing")
+    await api.refusal(methods.PUT, key="k", if_mod_revision=7)
     await api.refusal(methods.DELETE_ALARM, name="none")
     await api.send_bytes("/api.v1.RaftService/Remove", b"")
     assert caplog.messages == []
+
+
+async def test_a_key_gets_one_line_a_minute_for_each_caller_without_its_value(api: Api, caplog) -> None:
+    token = (await api.call(methods.CREATE_TOKEN, name="anna", rights={"key_write": ["*"]})).token
+    caplog.clear()
+    access = Access(lambda: api.node.state.access, FakeClock(), is_token_required=True)
+    await api.call(methods.PUT, key="limit", value=b"s3cret")
+    api.node.pass_time(key_changes.LOG_INTERVAL_NS // 2)
+    await api.call(methods.TRANSACT, puts=[{"key": "limit"}, {"key": "a b"}])
+    async with serving(api.node, access=access) as secured:
+        await secured.using(token).call(methods.PUT, key="limit", ttl_seconds=3_600)
+    api.node.pass_time(key_changes.LOG_INTERVAL_NS)
+    await api.call(methods.DELETE, key="a b")
+    assert [line.partition(" from=")[0] for line in caplog.messages] == [
+        "admin_change action=Put key=limit caller=local",
+        'admin_change action=Put key="a b" caller=local',
+        "admin_change action=Put key=limit caller=token:anna",
+        'admin_change action=Delete key="a b" caller=local',
+    ]
+
+
+async def test_a_flood_of_keys_does_not_flood_the_log(api: Api, caplog, monkeypatch) -> None:
+    monkeypatch.setattr(key_changes, "LINES_MAX", 2)
+    await api.call(methods.TRANSACT, puts=[{"key": key} for key in "abc"])
+    assert len(caplog.messages) == 2
 
 
 async def test_a_change_that_may_have_been_made_is_logged(api: Api, caplog) -> None:

@@ -7,7 +7,7 @@ import threading
 
 import raftberry_client as base
 from appliance import errors
-from raftberry_grpc import Client, backoff
+from raftberry_grpc import Client, refusals
 from tests.process.support.nodes import wait_for
 
 T = 1_700_000_040 * 10**9
@@ -16,7 +16,7 @@ NOWHERE = "unix:/dev/null/raftberry.sock"
 
 
 def attempts_s(seconds, size_bytes, *, is_overloaded):
-    pauses, times = backoff.Backoff(), [0.0]
+    pauses, times = refusals.Backoff(), [0.0]
     while times[-1] < seconds:
         times.append(
             times[-1] + pauses.pause_s(times[-1], times[-1], size_bytes, is_overloaded=is_overloaded)
@@ -38,7 +38,7 @@ def test_the_pause_after_a_full_disk_depends_on_the_request(node, monkeypatch):
         asked.append((size_bytes // 1_000, is_overloaded))
         return 0
 
-    monkeypatch.setattr(backoff.Backoff, "pause_s", pause_s)
+    monkeypatch.setattr(refusals.Backoff, "pause_s", pause_s)
     node.node.write_errors.extend([errors.OutOfSpace("full"), errors.NoLeader("election")])
     with Client(node.address, timeout_s=LONG_S) as client:
         client.write_many("pump", "bar", range(T, T + 1_000), range(1_000))

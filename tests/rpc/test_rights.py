@@ -7,7 +7,7 @@ from appliance.rpc.methods import METHODS, Page, Token
 RIGHTS = {
     (Token.NONE, Page.NONE): "GetAuthority Join",
     (Token.ANY, Page.NONE): """
-        Write StreamWrite Query Watch GetProducer Get ListEndpoints WatchEvents Set ListDatabases AddOrigins
+        Write StreamWrite Query Watch Transact GetProducer Get ListEndpoints WatchEvents Set ListDatabases AddOrigins
         ReportForward
     """,
     (Token.ANY, Page.READER): """

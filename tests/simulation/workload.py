@@ -228,6 +228,9 @@ class Client:
         if kind == "ttl":
             return put_key(key, value, ttl_seconds=rng.randint(1, 4)), key
         condition = self._revisions.get(key, 0) if rng.random() < 0.8 else None
+        # No draw decides this, so that the seeds which tests name keep their faults.
+        if kind == "conditional" and identity % 2:
+            return _transaction(key, value, condition), key
         if kind == "conditional":
             return put_key(key, value, if_mod_revision=condition), key
         return delete_key(key, if_mod_revision=condition), key
@@ -329,3 +332,15 @@ class Client:
             request.is_over = True
             self._waiting.remove(request)
             self._schedule.after(0, lambda: request.then(outcome))
+
+
+def _transaction(key: str, value: bytes, condition: int | None) -> command_pb2.Operation:
+    """Return a transaction that puts a key and the next one, and deletes the one after that."""
+    second, third = (KEYS[(KEYS.index(key) + step) % len(KEYS)] for step in (1, 2))
+    operation = command_pb2.Operation(caller="token:simulated")
+    if condition is not None:
+        operation.transact.conditions.add(key=key, revision=condition)
+    operation.transact.puts.add(key=key, value=value)
+    operation.transact.puts.add(key=second, value=value)
+    operation.transact.deletes.append(third)
+    return operation

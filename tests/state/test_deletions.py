@@ -57,6 +57,7 @@ HOUSE = [
     'found { members { member_id: 1 name: "pi" number: 1 peer_address: "pi:7441" voter: true } }',
     'put { key: "_key_" }',
     'put { key: "_expiring_" ttl_seconds: 1 }',
+    'caller: "_caller_" transact { puts { key: "_transacted_" } }',
     f'set_series {{ {SERIES} labels {{ key: "a" value: "_label_" }} }}',
     f'create_token {{ name: "_token_" hash: {secret("token")} }}',
     f"create_invite {{ public_key: {secret('_invite_')} ttl_nano: {DAY_NS} uses: 2 }}",
@@ -115,6 +116,7 @@ HOUSE = [
 WITH_THE_SERIES = "label name hint ranged"
 DELETIONS = {
     'delete { key: "_key_" }': "key",
+    'transact { deletes: "_transacted_" }': "transacted caller",
     'expire { keys: "_expiring_" mod_revisions: 2 }': "expiring",
     f"delete_series {{ {SERIES} }}": WITH_THE_SERIES,
     r'delete_listed_series { keys: "\n\005meter\022\010_series_" }': WITH_THE_SERIES,

@@ -2,9 +2,11 @@
 
 import pytest
 
-from appliance.errors import Overloaded
+from appliance import features, limits
+from appliance.errors import InvalidArgument, Overloaded
 from appliance.state import StateOptions, keys, machine
 from appliance.state.operations import delete_key, put_key
+from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.fakes import Cluster
 
 
@@ -44,3 +46,50 @@ def test_a_put_beyond_a_limit_stays_worth_a_retry_because_keys_expire(options):
     error = node.refusal(put_key("b", b"1"))
     assert isinstance(error, Overloaded)
     assert "limit" not in error.fields
+
+
+def transaction(*, conditions=(), puts=(), deletes=(), **fields):
+    """conditions: key, revision and whether that is the create_revision. puts: key and value."""
+    transact = {
+        "conditions": [
+            {"key": key, "revision": at, "is_of_creation": is_of} for key, at, is_of in conditions
+        ],
+        "puts": [{"key": key, "value": value} for key, value in puts],
+        "deletes": deletes,
+    }
+    return Operation(transact=transact, **fields)
+
+
+def test_a_transaction_that_passes_a_limit_changes_nothing_and_its_deletes_make_room():
+    node = Cluster(StateOptions(keys_max=2, key_value_bytes_max=6))
+    node.commit(put_key("a", b"1"))
+    for puts in ([("b", b""), ("c", b"")], [("a", b"12"), ("b", b"123")]):
+        assert isinstance(node.refusal(transaction(puts=puts)), Overloaded)
+    assert [(one.key, one.value, one.mod_revision) for one in node.state.keys("")] == [("a", b"1", 1)]
+    node.commit(transaction(puts=[("b", b"12"), ("c", b"12")], deletes=["a"]))
+    assert [(one.key, one.mod_revision) for one in node.state.keys("")] == [("b", 2), ("c", 3)]
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 1])
+@pytest.mark.parametrize("limit", ["conditions", "changes", "bytes"])
+def test_a_transaction_has_limits(limit, excess):
+    names = [f"k{number}" for number in range(limits.TRANSACTION_KEYS_MAX + excess)]
+    sizes = [limits.TRANSACTION_BYTES_MAX // 8] * 7 + [limits.TRANSACTION_BYTES_MAX // 8 + excess]
+    operation = {
+        "conditions": transaction(conditions=[(name, 0, False) for name in names]),
+        "changes": transaction(puts=[(names[0], b"")], deletes=names[1:]),
+        "bytes": transaction(puts=[(name, bytes(size)) for name, size in zip(names, sizes, strict=False)]),
+    }[limit]
+    if excess > 0:
+        assert isinstance(Cluster().refusal(operation), InvalidArgument)
+    else:
+        Cluster().commit(operation)
+
+
+@pytest.mark.parametrize(("level", "kept"), [(features.OLDEST, (0, "")), (features.V0_9, (7**21, "token:a"))])
+def test_a_key_keeps_its_last_change_once_all_members_can(level, kept):
+    node = Cluster(level=level)
+    node.unix_ns = 7**21
+    node.commit(Operation(put={"key": "k"}, caller="token:a"))
+    node.restart()
+    assert (node.state.key("k").changed_unix_ns, node.state.key("k").changed_by) == kept

@@ -72,6 +72,12 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         "01 0000000000000001 0000000000000002 0000000000000003 0000000000000000 ffffffffffffffff 76",
         lambda record: layouts.decode_key(b"k", record),
     ),
+    "keys with their caller": (
+        layouts.encode_key(KeyRecord("k", b"v", 1, 2, 3, changed_unix_ns=4, changed_by="local")),
+        "02 0000000000000001 0000000000000002 0000000000000003 0000000000000000 ffffffffffffffff"
+        "0000000000000004 0005 6c6f63616c 76",
+        lambda record: layouts.decode_key(b"k", record),
+    ),
     "series": (
         encode_series(series()),
         "01 01 01 0001 73 0001 6d 0001 43 0001 0001 61 0001 62",
@@ -146,7 +152,7 @@ def test_a_newer_format_is_refused_with_a_hint(table: str) -> None:
         decode(b"\x7f" + record[1:])
 
 
-@pytest.mark.parametrize("table", [table for table in GOLDEN if table not in ("keys", "blocks")])
+@pytest.mark.parametrize("table", [table for table in GOLDEN if not table.startswith(("keys", "blocks"))])
 def test_bytes_too_many_or_too_few_are_corrupt(table: str) -> None:
     record, _, decode = GOLDEN[table]
     for broken in (record + b"x", record[:-1], b""):

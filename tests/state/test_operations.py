@@ -440,9 +440,9 @@ def test_effects_are_the_same_live_and_from_the_journal(cluster: type[Cluster]) 
     find_keys = partial(node.state.find_keys, reader=node.store.reader())
     live = effects(applied.command, applied.outcome, find_keys)
     assert live.key_events == (
-        KeyEvent(KeyEventKind.PUT, "k", 3, b"v", 3, 1, 7),
-        KeyEvent(KeyEventKind.DELETE, "gone", 4),
-        KeyEvent(KeyEventKind.EXPIRE, "old", 5),
+        KeyEvent(KeyEventKind.PUT, "k", 3, b"v", 3, 1, 7, node.unix_ns),
+        KeyEvent(KeyEventKind.DELETE, "gone", 4, changed_unix_ns=node.unix_ns),
+        KeyEvent(KeyEventKind.EXPIRE, "old", 5, changed_unix_ns=node.unix_ns),
     )
     assert [column.count for column in live.readings] == [1]
     for _ in range(2):

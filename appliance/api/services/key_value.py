@@ -10,16 +10,18 @@ from collections.abc import AsyncIterator, Sequence
 from msgspec.structs import replace
 
 from appliance.api import convert, validate
-from appliance.api.access import present_caller, with_token
-from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.access import present_caller
+from appliance.api.calls import Context, Service, read_barrier
 from appliance.api.columns import grouped
+from appliance.api.key_changes import KeyChanges
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.watching import FanOut, KeyFilter, run_watch
-from appliance.errors import NotFound
+from appliance.errors import InvalidArgument, NotFound
 from appliance.node.reads.scan import capture
 from appliance.node.reads.watches import AppliedEffects
 from appliance.node.standby import AnyNode
 from appliance.state.results import KeyRecord
+from appliance.state.transactions import check_counts
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 
@@ -32,6 +34,7 @@ class KeyValueService(Service):
     def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._fan_out = FanOut()
+        self._changes = KeyChanges(node)
 
     async def Put(self, request: key_value_pb2.PutRequest, context: Context) -> key_value_pb2.PutResponse:
         operation = command_pb2.Operation(
@@ -44,10 +47,7 @@ class KeyValueService(Service):
                 ttl_seconds=validate.ttl_seconds(request.ttl_seconds),
             ),
         )
-        present_caller().check_key_write(operation.put.key)
-        outcome = await self._node.commit(
-            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
-        )
+        outcome = await self._changes.commit(operation, context)
         return key_value_pb2.PutResponse(
             index=outcome.index,
             term=outcome.term,
@@ -78,12 +78,27 @@ class KeyValueService(Service):
                 if_mod_revision=request.if_mod_revision if request.HasField("if_mod_revision") else None,
             ),
         )
-        present_caller().check_key_write(operation.delete.key)
-        outcome = await self._node.commit(
-            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
-        )
+        outcome = await self._changes.commit(operation, context)
         return key_value_pb2.DeleteResponse(
             index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate, deleted=outcome.deleted
+        )
+
+    async def Transact(
+        self, request: key_value_pb2.TransactRequest, context: Context
+    ) -> key_value_pb2.TransactResponse:
+        operation = command_pb2.Operation(
+            producer_id=validate.producer(request.producer_id, request.sequence),
+            sequence=request.sequence,
+            transact=_validated(request),
+        )
+        outcome = await self._changes.commit(operation, context)
+        first = outcome.mod_revision
+        return key_value_pb2.TransactResponse(
+            index=outcome.index,
+            term=outcome.term,
+            duplicate=outcome.is_duplicate,
+            mod_revisions=range(first, first + len(request.puts)),
+            deleted_count=outcome.deleted_count,
         )
 
     async def List(
@@ -115,6 +130,28 @@ class KeyValueService(Service):
         await run_watch(
             self._node, context, after_index=after_index, responses=responses, progress=_watch_progress
         )
+
+
+def _validated(request: key_value_pb2.TransactRequest) -> command_pb2.TransactKeys:
+    check_counts(len(request.conditions), len(request.puts) + len(request.deletes))
+    transaction = command_pb2.TransactKeys()
+    for at, condition in enumerate(request.conditions):
+        field = condition.WhichOneof("revision")
+        if field is None:
+            raise InvalidArgument(f"conditions[{at}]", "give mod_revision or create_revision")
+        transaction.conditions.add(
+            key=validate.name(f"conditions[{at}].key", condition.key),
+            revision=getattr(condition, field),
+            is_of_creation=field == "create_revision",
+        )
+    for at, put in enumerate(request.puts):
+        transaction.puts.add(
+            key=validate.name(f"puts[{at}].key", put.key),
+            value=validate.value(f"puts[{at}].value", put.value),
+            ttl_seconds=validate.ttl_seconds(put.ttl_seconds),
+        )
+    transaction.deletes.extend(validate.name(f"deletes[{at}]", key) for at, key in enumerate(request.deletes))
+    return transaction
 
 
 def _listed(record: KeyRecord, value_bytes_max: int) -> key_value_pb2.KeyValue:

@@ -11,6 +11,7 @@ from typing import Final
 from api.v1 import key_value_pb2, raft_pb2
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.key_changes import KeyChanges
 from appliance.errors import ConditionFailed, NotApplied
 from appliance.model import Member
 from appliance.node.standby import AnyNode
@@ -28,6 +29,7 @@ class SampleValueService(Service):
 
     def __init__(self, node: AnyNode) -> None:
         self._node = node
+        self._changes = KeyChanges(node)
 
     async def Set(
         self, request: key_value_pb2.SetValueRequest, context: Context
@@ -36,7 +38,7 @@ class SampleValueService(Service):
         present_caller().check_key_write(VALUE_KEY)
         operation = put_key(VALUE_KEY, request.value.to_bytes(_VALUE_BYTES, "little"))
         try:
-            outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
+            outcome = await self._changes.commit(operation, context)
         except NotApplied as error:
             return key_value_pb2.SetValueResponse(ok=False, message=str(error))
         return key_value_pb2.SetValueResponse(ok=True, message=f"committed at index {outcome.index}")

@@ -233,6 +233,8 @@ def restore_command(
     The node is then open to the network if the old cluster was. In a script, stop the node first, and give --replace.
     The node then stays on loopback until `raftberry login` opens it, unless you give --keep-ca.
 
+    Keys go back to the backup's values, and so do the settings of the programs that follow them.
+
     The command checks the restored data before it puts it in place. The cluster gets a new id, so old nodes cannot join
     it by accident. Add nodes with `raftberry invite`. Without --keep-ca it gets a new CA too, as it should after a
     theft. With cluster.secret_file, it gets that secret's CA, and is always open.
@@ -367,6 +369,10 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
         },
         output,
     )
+    if restored.key_count:
+        note(
+            "keys have the backup's values again; check your programs' settings with `sudo raftberry kv list`"
+        )
     for target in restored.alarm_targets:
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
     for receiver in restored.receivers:

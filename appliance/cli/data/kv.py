@@ -1,4 +1,4 @@
-"""kv: put, get, delete, list, watch.
+"""kv: put, get, delete, list, watch, lock.
 
 Values are bytes. They are shown as text where they are UTF-8, else as base64 with `encoding: base64`.
 """
@@ -6,8 +6,10 @@ Values are bytes. They are shown as text where they are UTF-8, else as base64 wi
 from __future__ import annotations
 
 import base64
+import shutil
 import sys
-from collections.abc import Iterator
+import threading
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -31,17 +33,24 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_change, emit_forever, emit_one
 from appliance.cli.resets import duration_option, read_earlier, warn_of_resets
 from appliance.errors import InvalidArgument, NotFound
+from appliance.host.programs.guardian import Guardian
 from appliance.names.globs import literal_prefix
 from appliance.rpc.methods import DELETE, GET, LIST, PUT, WATCH_KEYS
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.text import Instant
 from appliance.util.shell import shell_command
 from appliance.util.units import Duration
 from raftberry.v1 import key_value_pb2
 from raftberry_grpc.connection import Connection
+from raftberry_grpc.locks import TTL_S, TTL_S_MIN, Lock
 from raftberry_grpc.watcher import watch_log
 
-COLUMNS: Final = ("key", "value", "mod_revision", "version", "ttl_seconds")
-EVENT_COLUMNS: Final = ("event", "key", "value", "mod_revision", "index")
+COLUMNS: Final = ("key", "value", "mod_revision", "version", "ttl_seconds", "changed", "changed_by")
+EVENT_COLUMNS: Final = ("event", "key", "value", "mod_revision", "index", "changed", "changed_by")
+
+GRACE_SHARE: Final = 0.1
+GRACE_S_MAX: Final = 10.0
+"""The time between SIGTERM and SIGKILL for a program that has lost its lock: half of what is left of the ttl."""
 
 if_revision_option = click.option(
     "--if-mod-revision",
@@ -215,6 +224,72 @@ def watch_key(connection: Connection, key: str, is_prefix: bool, after: int | No
         emit_forever(_event_rows(entries), EVENT_COLUMNS, output)
 
 
+@kv.command("lock")
+@click.argument("key")
+@click.argument("program", nargs=-1, required=True)
+@click.option(
+    "--ttl",
+    type=DurationType(),
+    default=f"{TTL_S}s",
+    show_default=True,
+    help=f"The time after which another holder takes over if this one dies. At least {TTL_S_MIN}s.",
+)
+@pass_connection
+def lock_key(connection: Connection, key: str, program: tuple[str, ...], ttl: Duration) -> None:
+    """Wait for the lock KEY, and run PROGRAM while holding it. Put -- before PROGRAM.
+
+    The program gets the lock's fencing token in RAFTBERRY_LOCK_REVISION. Signals are passed on to it, and the command
+    ends with its status. If the lock is lost, the program and its children get SIGTERM and then SIGKILL before another
+    holder can start, and the exit status is 75. Name all nodes with --endpoint, so that the lock outlasts each of them.
+
+    \b
+    Example: raftberry kv lock pump/controller --ttl 5s -- python3 control.py
+    """
+    ttl_s = whole_seconds("--ttl", ttl)
+    try:
+        lock = Lock(connection.clone, key, ttl_s)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--ttl") from error
+    # Otherwise a standby would find its mistake on the day that it has to take over.
+    if shutil.which(program[0]) is None:
+        raise click.BadParameter(f"{program[0]} is not found, or is not executable.", param_hint="PROGRAM")
+    context = click.get_current_context()
+    guardian = Guardian(
+        program,
+        _without_bundle(context.obj),
+        token_variable="RAFTBERRY_LOCK_REVISION",
+        grace_s=min(GRACE_SHARE * ttl_s, GRACE_S_MAX),
+        say=note,
+    )
+    failures: list[Exception] = []
+
+    def acquire() -> None:
+        try:
+            lock.acquire(
+                lambda holder: note(f"waiting for the lock {key}, which {holder} holds"), guardian.allow
+            )
+        except Exception as error:  # noqa: BLE001 - the main thread raises it
+            failures.append(error)
+            guardian.cancel()
+
+    threading.Thread(target=acquire, name="lock", daemon=True).start()
+    status = guardian.wait()
+    if failures:
+        raise failures[0]
+    lock.release()
+    context.exit(status)
+
+
+def _without_bundle(environment: Mapping[str, str]) -> dict[str, str]:
+    """Undo what the executable's loader has set. Another program must not load the libraries of our bundle."""
+    kept = {name: value for name, value in environment.items() if not name.startswith("_PYI_")}
+    if getattr(sys, "frozen", False):
+        kept.pop("LD_LIBRARY_PATH", None)
+        if original := kept.pop("LD_LIBRARY_PATH_ORIG", None):
+            kept["LD_LIBRARY_PATH"] = original
+    return kept
+
+
 @contextmanager
 def _suggesting_prefix(typed: str, *options: str) -> Iterator[None]:
     """Add to the refusal of a glob the command that takes its literal prefix."""
@@ -254,4 +329,6 @@ def _row(one: key_value_pb2.KeyValue) -> Row:
         "mod_revision": one.mod_revision,
         "version": one.version,
         "ttl_seconds": one.ttl_seconds,
+        "changed": Instant(one.changed_unix_nano // SECOND_NS * SECOND_NS) if one.changed_unix_nano else "",
+        "changed_by": one.changed_by,
     }

@@ -5,11 +5,17 @@ Invariant: one proposal is pending at a time, and an idle cluster without a ttl 
 
 from __future__ import annotations
 
+from typing import Final
+
 from appliance.replication.own_proposals import OwnProposals
 from appliance.replication.parts import NodeParts
 from appliance.replication.scheduler import Event
 from appliance.replication.upkeep.backpressure import Backpressure
 from appliance.state.operations import expire_keys
+from appliance.times.nanoseconds import SECOND_NS
+
+UNLOGGED_NS_MAX: Final = 60 * SECOND_NS
+"""The most idle time that the log lacks while a key has a ttl. A power cut of all nodes lengthens a ttl by as much."""
 
 
 class KeyExpiry:
@@ -23,12 +29,14 @@ class KeyExpiry:
         """Propose the deletion of expired keys.
 
         Elapsed time advances with the entries of the log. An idle log gets an empty entry first, once a majority has
-        confirmed this leader after the ttl. Otherwise the entry could count the beginning of an outage.
+        confirmed this leader after the ttl. Otherwise the entry could count the beginning of an outage. It also gets
+        one each minute before that, so that a restart does not begin the ttl anew.
         """
         node = self._node
         wait_ns = node.state.next_expiry_elapsed_ns()
         if wait_ns is None or not node.engine.has_committed_in_term or node.writes.is_held:
             return
+        wait_ns = min(wait_ns, UNLOGGED_NS_MAX)
         self._job.wake_on(Event.APPLIED)
         if self._proposals.is_pending:
             return

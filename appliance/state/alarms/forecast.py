@@ -19,6 +19,7 @@ from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.legacy_operations import batch_by_ref
+from appliance.state.transactions import KEY_KINDS
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
@@ -51,7 +52,7 @@ class AlarmForecast:
 
     def change_by(self, operation: command_pb2.Operation) -> AlarmChange:
         """Predict whether an operation would turn an alarm instance bad or good. Writes of keys never do."""
-        if not self._rules.states or operation.WhichOneof("kind") in ("put", "delete"):
+        if not self._rules.states or operation.WhichOneof("kind") in KEY_KINDS:
             return AlarmChange.NO
         write = operation.write_batch
         try:

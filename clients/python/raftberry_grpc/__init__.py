@@ -33,6 +33,7 @@ prefer_packaged_grpc()
 if TYPE_CHECKING:
     from raftberry_grpc.client import Client
     from raftberry_grpc.failures import NotServed
+    from raftberry_grpc.locks import Lock
     from raftberry_grpc.queries import Query
     from raftberry_grpc.records import Caveat, Change, Entry, Reading, Undelivered
     from raftberry_grpc.watches import Watch
@@ -42,9 +43,13 @@ else:
         """Load gRPC on first use. Every command imports the errors, and sets gRPC's environment only later."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = {"Client": "client", "NotServed": "failures", "Query": "queries", "Watch": "watches"}.get(
-            name, "records"
-        )
+        module = {
+            "Client": "client",
+            "Lock": "locks",
+            "NotServed": "failures",
+            "Query": "queries",
+            "Watch": "watches",
+        }.get(name, "records")
         return getattr(importlib.import_module(f"{__name__}.{module}"), name)
 
 
@@ -57,6 +62,7 @@ __all__ = [
     "HistoryGone",
     "IndexNotReached",
     "InvalidArgument",
+    "Lock",
     "NoLeader",
     "NotApplied",
     "NotFound",

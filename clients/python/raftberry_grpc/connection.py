@@ -18,13 +18,12 @@ from google.protobuf.message import Message
 
 from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
-from raftberry_grpc.backoff import ROUND_PAUSE_S, Backoff
 from raftberry_grpc.channels import QUICK_RECONNECT_OPTION, Option, connect_timeout
 from raftberry_grpc.credentials import NO_CREDENTIALS, ClientCredentials
 from raftberry_grpc.endpoints import UNIX_PREFIX, DefaultEndpoint, chosen_now
 from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, is_lasting, reason_of
-from raftberry_grpc.refusals import Refusals
+from raftberry_grpc.refusals import ROUND_PAUSE_S, Backoff, Refusals
 from raftberry_grpc.rounds import Rounds
 from raftberry_grpc.watchdog import HEALTH_CHECK, PROMPT, Haste, Watchdog
 

@@ -64,7 +64,7 @@ class SeriesLimitReached(Overloaded):
 
 
 class ConditionFailed(NotApplied):
-    """The condition of a Put or Delete does not hold, or a setting that can be made only once exists already."""
+    """The condition of a change of keys does not hold, or a setting that can be made only once exists already."""
 
 
 class SequenceTooOld(NotApplied):

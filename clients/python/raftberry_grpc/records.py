@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterable
 from datetime import datetime, timedelta, timezone, tzinfo
 from functools import cached_property, lru_cache
-from typing import Any, Final, Literal, NamedTuple, cast
+from typing import Any, Final, Literal, NamedTuple, TypeVar, cast
 
 from raftberry_grpc.errors import RaftberryError
 
@@ -79,22 +79,53 @@ class Caveat(NamedTuple):
     text: str
 
 
-class Entry(NamedTuple):
-    """A key with its value. `revision` rises with each put, and `ttl_s` is 0 for a key that does not expire."""
+class _KeyDetails:
+    """What an entry and a change tell beside their fields. Programs unpack and compare those four."""
 
+    create_revision = 0
+    changed_ns = 0
+    changed_by = ""
+    """The time and the caller of the key's last change, such as `token:anna`. 0 and empty if they are not known."""
+
+    @property
+    def changed(self) -> datetime | None:
+        """The time of the last change to the microsecond, in UTC."""
+        return EPOCH + timedelta(microseconds=self.changed_ns // 1_000) if self.changed_ns else None
+
+
+class _EntryFields(NamedTuple):
     key: str
     value: bytes
     revision: int
     ttl_s: int
 
 
-class Change(NamedTuple):
-    """The new value of a key, or None if it is gone."""
+class Entry(_EntryFields, _KeyDetails):
+    """A key with its value. `revision` rises with each put, and `ttl_s` is 0 for a key that does not expire."""
 
+
+class _ChangeFields(NamedTuple):
     key: str
     value: bytes | None
     revision: int
     kind: Literal["put", "delete", "expire"]
+
+
+class Change(_ChangeFields, _KeyDetails):
+    """The new value of a key, or None if it is gone."""
+
+    is_last = True
+    """False if more changes of the same moment follow at once, such as the rest of a transaction."""
+
+
+_Detailed = TypeVar("_Detailed", bound=_KeyDetails)
+
+
+def with_details(record: _Detailed, key_value: Any) -> _Detailed:
+    """Give an entry or a change the details of a KeyValue message, and return it."""
+    record.create_revision = key_value.create_revision
+    record.changed_ns, record.changed_by = key_value.changed_unix_nano, key_value.changed_by
+    return record
 
 
 class Undelivered(RaftberryError):

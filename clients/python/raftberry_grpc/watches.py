@@ -18,7 +18,7 @@ from raftberry_grpc import errors, messages
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.failures import without_command_advice
 from raftberry_grpc.queries import readings_of
-from raftberry_grpc.records import Change, Reading, log
+from raftberry_grpc.records import Change, Reading, log, with_details
 from raftberry_grpc.watchdog import Haste
 from raftberry_grpc.watcher import PAUSE_S_MAX, raise_if_final, watch_log
 
@@ -202,7 +202,7 @@ class KeyFeed(Feed[Change]):
             one.key: one for part in responses for one in part.key_values if is_prefix or one.key == key
         }
         changes = [Change(name, None, 0, "delete") for name in self._revisions if name not in present] + [
-            Change(name, one.value, one.mod_revision, "put")
+            with_details(Change(name, one.value, one.mod_revision, "put"), one)
             for name, one in present.items()
             if one.mod_revision != self._revisions.get(name)
         ]
@@ -213,6 +213,7 @@ class KeyFeed(Feed[Change]):
             try:
                 for entry in chain([differences], self._follow(messages.WATCH_KEYS, _changes_of)):
                     for change, _ in entry:
+                        change.is_last = change is entry[-1][0]
                         self._revisions[change.key] = change.revision
                         if change.value is None:
                             del self._revisions[change.key]
@@ -225,7 +226,7 @@ class KeyFeed(Feed[Change]):
 def _changes_of(response: Any) -> Iterator[Change]:
     for event in response.events:
         kind, one = messages.word(event, "kind"), event.key_value
-        yield Change(one.key, one.value if kind == "put" else None, one.mod_revision, kind)
+        yield with_details(Change(one.key, one.value if kind == "put" else None, one.mod_revision, kind), one)
 
 
 def _is_in_event_loop() -> bool:

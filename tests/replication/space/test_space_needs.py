@@ -21,7 +21,7 @@ DELETES_READINGS = {"delete_series", "delete_listed_series", "delete_readings", 
 FREES_SPACE = {*DELETES_READINGS, "delete", "expire"}
 # The cluster's own work, and what an owner needs to get out of a full disk or to hear of it.
 NEITHER = {
-    *("found", "verify_state", "raise_feature_level", "change_settings", "change_forwarding"),
+    *("found", "verify_state", "raise_feature_level", "change_settings", "change_forwarding", "transact"),
     *("create_token", "revoke_token", "create_invite", "consume_invite", "revoke_invite", "change_logins"),
     *("set_policy", "delete_policy", "mark_roll_ups", "roll_up", "set_zone", "confirm_time"),
     *("set_alarm", "delete_alarm", "set_alarm_target", "delete_alarm_target", "mute_alarm"),
@@ -58,3 +58,19 @@ async def test_a_leader_with_a_full_disk_refuses_exactly_what_needs_space(asked:
                     refused.add(kind)
         committed = {operation.WhichOneof("kind") for operation in nodes[0].operations}
     assert (refused, committed) == (NEEDS_SPACE, FREES_SPACE | NEITHER)
+
+
+@pytest.mark.parametrize(
+    ("put", "is_refused"),
+    [
+        ({"key": "lock", "ttl_seconds": 5, "value": bytes(256)}, False),
+        ({"key": "lock", "ttl_seconds": 5, "value": bytes(257)}, True),
+        ({"key": "lock"}, True),
+        ({"key": "valve", "ttl_seconds": 5}, True),
+    ],
+)
+def test_of_all_transactions_that_put_only_those_of_a_lock_pass_a_full_disk(
+    put: dict, is_refused: bool
+) -> None:
+    operation = Operation(transact={"conditions": [{"key": "lock", "is_of_creation": True}], "puts": [put]})
+    assert (needs_space(operation), frees_space(operation)) == (is_refused, False)

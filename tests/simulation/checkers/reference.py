@@ -8,6 +8,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -141,6 +142,8 @@ class Reference:
             case "delete":
                 if self.key_at(operation.delete.key, index).value is not None:
                     self._set_key(operation.delete.key, index, None)
+            case "transact":
+                self._transact(operation.transact, index)
             case "expire":
                 expire = operation.expire
                 for key, revision in zip(expire.keys, expire.mod_revisions, strict=True):
@@ -151,6 +154,21 @@ class Reference:
                 for series in [series for series in self.readings if is_deleted(series, operation)]:
                     del self.readings[series]
                     self.origins.pop(series, None)
+
+    def _transact(self, transaction: command_pb2.TransactKeys, index: int) -> None:
+        for condition in transaction.conditions:
+            # The revisions since the key's last delete, the newest first.
+            states = takewhile(lambda state: state.value is not None, self.keys.get(condition.key, [])[::-1])
+            revisions = [state.mod_revision for state in states] or [0]
+            if revisions[-1 if condition.is_of_creation else 0] != condition.revision:
+                raise CheckFailed(
+                    "content", f"entry {index} was applied against its condition on {condition.key}"
+                )
+        for put in transaction.puts:
+            self._set_key(put.key, index, put.value)
+        for key in transaction.deletes:
+            if self.key_at(key, index).value is not None:
+                self._set_key(key, index, None)
 
     def _roll_up(self, rolled: command_pb2.RollUpReadings, index: int) -> None:
         for columns in rolled.columns:
@@ -187,6 +205,8 @@ def identify(
         return by_sequence[operation.producer_id, operation.sequence]
     if operation.HasField("put"):
         return int(operation.put.value.split(b" ")[0])
+    if operation.transact.puts:
+        return int(operation.transact.puts[0].value.split(b" ")[0])
     if not logged.readings or operation.HasField("change_broker"):
         return None
     first = logged.readings[0][2]
@@ -219,7 +239,7 @@ def _form(origin: Origin) -> Origin:
 def signature(applied: Applied) -> object:
     """Return the part of the result that must be the same on every node."""
     results = tuple(
-        (result.verdict.value, result.mod_revision, result.deleted, result.series_count)
+        (result.verdict.value, result.mod_revision, result.deleted_count, result.series_count)
         for result in applied.results
     )
     return applied.term, results

@@ -1,0 +1,217 @@
+"""Runs a program only as long as it is allowed to, and leaves none of its processes behind.
+
+The command forks a *guardian*, which is the program's parent and takes orders through a pipe. So the program also ends
+in time if the command is killed or frozen. Both adopt orphans, so no child escapes by a new session, and each of the
+two ends what is left if the other one dies.
+
+Invariant: when `wait` returns, no process of the program is left.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import select
+import signal
+import struct
+import subprocess
+import time
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import psutil
+
+EXIT_TIME_IS_UP: Final = os.EX_TEMPFAIL
+EXIT_CANNOT_START: Final = 126
+
+_PASSED_ON: Final = (
+    signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
+)  # fmt: skip
+_FROM_KEYBOARD: Final = (signal.SIGINT, signal.SIGQUIT)
+_FOR_THE_PROGRAM_ONLY: Final = (signal.SIGUSR1, signal.SIGUSR2)
+
+_PR_SET_PDEATHSIG: Final = 1
+_PR_SET_CHILD_SUBREAPER: Final = 36
+_SI_KERNEL: Final = 0x80
+"""From linux/prctl.h and asm-generic/siginfo.h."""
+
+_ORDER: Final = struct.Struct("Qd?B")
+"""A token and the monotonic time until which the program may run. Or whether the program has a signal, and that."""
+
+_POLL_S: Final = 0.01
+
+
+class Guardian:
+    """The command's side. Make it in the main thread before any other thread starts, because it forks."""
+
+    def __init__(
+        self,
+        words: Sequence[str],
+        environment: Mapping[str, str],
+        *,
+        token_variable: str,
+        grace_s: float,
+        say: Callable[[str], object],
+    ) -> None:
+        """Fork the guardian. grace_s: the time between SIGTERM and SIGKILL. say: tells the user something."""
+        # A signal that nohup has switched off stays off.
+        passed_on = [one for one in _PASSED_ON if signal.getsignal(one) is not signal.SIG_IGN]
+        self._signals = {*passed_on, signal.SIGCHLD}
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._signals)
+        _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+        orders, self._orders = os.pipe()
+        self._pid = os.fork()
+        if self._pid:
+            os.close(orders)
+            # A guardian that is frozen must not hold up its command.
+            os.set_blocking(self._orders, False)
+            return
+        status = 1
+        try:
+            os.close(self._orders)
+
+            def start(token: int) -> subprocess.Popen[bytes]:
+                return _start(words, {**environment, token_variable: str(token)}, mask)
+
+            status = _guard(orders, start, grace_s, say)
+        except BaseException:  # noqa: BLE001 - the fork must not return into the command
+            traceback.print_exc()
+        finally:
+            os._exit(status)
+
+    def allow(self, token: int, until_s: float) -> None:
+        """Let the program run until this `time.monotonic()`. The first call starts it. Any thread."""
+        self._order(token, until_s, False, 0)
+
+    def cancel(self) -> None:
+        """End a guardian that has not started its program. Any thread."""
+        self._order(0, 0.0, True, signal.SIGTERM)
+
+    def wait(self) -> int:
+        """Pass signals on until the program has ended, and return its status as a shell does."""
+        while True:
+            received = signal.sigwaitinfo(self._signals)
+            if received.si_signo != signal.SIGCHLD:
+                # A terminal signals its whole group of processes, and a second Ctrl-C would break a program's clean-up.
+                has_it = received.si_code == _SI_KERNEL and received.si_signo in _FROM_KEYBOARD
+                self._order(0, 0.0, has_it, received.si_signo)
+            elif (status := _reap(self._pid)) is not None:
+                # Nothing is left unless the guardian was killed.
+                _end_descendants(time.monotonic())
+                return status
+
+    def _order(self, *fields: object) -> None:
+        with suppress(BrokenPipeError, BlockingIOError):
+            os.write(self._orders, _ORDER.pack(*fields))
+
+
+def _guard(
+    orders: int,
+    start: Callable[[int], subprocess.Popen[bytes]],
+    grace_s: float,
+    say: Callable[[str], object],
+) -> int:
+    """Do the guardian's work, and return its exit status."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+    while True:
+        if not (order := os.read(orders, _ORDER.size)):
+            return EXIT_TIME_IS_UP
+        token, until_s, _, number = _ORDER.unpack(order)
+        if not number:
+            break
+        if number not in _FOR_THE_PROGRAM_ONLY:
+            return int(128 + number)
+    if time.monotonic() >= until_s:
+        return EXIT_TIME_IS_UP
+    try:
+        program = start(token)
+    except OSError as error:
+        say(f"cannot start {error.filename}: {error.strerror}")
+        return EXIT_CANNOT_START
+    # The program stays in the command's group, with the terminal. A signal to that group must spare the guardian.
+    os.setpgid(0, 0)
+    signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+    status, until_s = _follow_orders(orders, program.pid, until_s)
+    _end_descendants(min(until_s, time.monotonic()) + grace_s)
+    if status is None:
+        # Only now, because a full pipe or a stopped terminal would block.
+        say("the lock is no longer held, so the program was ended")
+    return EXIT_TIME_IS_UP if status is None else status
+
+
+def _follow_orders(orders: int, pid: int, until_s: float) -> tuple[int | None, float]:
+    """Return the program's status, or None if it must be ended, and the end of the last time that it was given."""
+    woken, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
+    while (status := _reap(pid)) is None:
+        ready, _, _ = select.select([orders, woken], [], [], max(until_s - time.monotonic(), 0))
+        if orders in ready:
+            if not (order := os.read(orders, _ORDER.size)):
+                break
+            _, allowed_s, has_it, number = _ORDER.unpack(order)
+            if not number:
+                # A time that is withdrawn still leaves the program its grace.
+                until_s = max(allowed_s, min(until_s, time.monotonic()))
+            elif not has_it:
+                with suppress(PermissionError):
+                    os.kill(pid, number)
+        elif time.monotonic() >= until_s:
+            break
+        else:
+            with suppress(BlockingIOError):
+                os.read(woken, 4096)
+    return status, until_s
+
+
+def _start(
+    words: Sequence[str], environment: Mapping[str, str], mask: set[int | signal.Signals]
+) -> subprocess.Popen[bytes]:
+    def prepare() -> None:
+        # For the case that command and guardian are killed together.
+        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    # The guardian has one thread. The descriptors that the command has inherited are the program's.
+    return subprocess.Popen(words, env=environment, close_fds=False, preexec_fn=prepare)  # noqa: PLW1509
+
+
+def _reap(pid: int) -> int | None:
+    """Collect all children that have ended. Return the status of the one with this pid, if it is among them."""
+    found = None
+    with suppress(ChildProcessError):
+        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            if ended[0] == pid:
+                code = os.waitstatus_to_exitcode(ended[1])
+                found = code if code >= 0 else 128 - code
+    return found
+
+
+def _end_descendants(kill_s: float) -> None:
+    """Send all descendants SIGTERM, and SIGKILL from this monotonic time on, until none is left."""
+    is_warned = False
+    while _has_children():
+        is_late = time.monotonic() >= kill_s
+        if is_late or not is_warned:
+            is_warned = True
+            for process in psutil.Process().children(recursive=True):
+                with suppress(psutil.Error):
+                    process.send_signal(signal.SIGKILL if is_late else signal.SIGTERM)
+        time.sleep(_POLL_S)
+
+
+def _has_children() -> bool:
+    try:
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    except ChildProcessError:
+        return False
+    return True
+
+
+def _prctl(option: int, value: int) -> None:
+    ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))

@@ -1,0 +1,221 @@
+"""A lock: a key with a time to live, which its holder renews.
+
+Invariant: `is_held` turns false before the key can expire, also without any answer, and never turns true again.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+import socket
+import threading
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+from raftberry_grpc import errors, messages
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.failures import NotServed, without_command_advice
+from raftberry_grpc.records import log
+from raftberry_grpc.refusals import may_try_elsewhere
+from raftberry_grpc.watchdog import STANDBY
+from raftberry_grpc.watcher import PAUSE_S_MAX
+from raftberry_grpc.watches import KeyFeed
+
+TTL_S: Final = 30
+TTL_S_MIN: Final = 5
+
+HELD_SHARE: Final = 0.8
+"""The part of the time to live for which a renewal holds. In the rest the holder stops, even if its clock is slow."""
+
+FAILOVER_S: Final = 2.75
+"""The least time that a renewal has. Leaving a node that hangs takes 1.5 s, and an election may follow."""
+
+CALL_TIMEOUT_S: Final = 10.0
+"""That of a lock's calls. A program's own timeout is meant for its reads."""
+
+
+def _ignore(*_: object) -> None:
+    pass
+
+
+class Lock:
+    """One tenure of a lock. `revision` is its fencing token, which is higher for each later holder."""
+
+    def __init__(self, connect: Callable[[], Connection], key: str, ttl_s: int) -> None:
+        """Prepare to take a lock. connect: returns a new connection. Raises ValueError for too short a time to live."""
+        if not (TTL_S_MIN <= ttl_s < math.inf and ttl_s == int(ttl_s)):
+            raise ValueError(
+                f"a lock's time to live is a whole number of seconds, and at least {TTL_S_MIN} to outlast a failover"
+            )
+        self.key = key
+        self.revision = 0
+        self._ttl_s = int(ttl_s)
+        self._held_s = HELD_SHARE * ttl_s
+        self._interval_s = min(ttl_s / 3, self._held_s - FAILOVER_S)
+        self._on_term: Callable[[int, float], object] = _ignore
+        self._pid = os.getpid()
+        self._holder = f"{socket.gethostname()} pid {self._pid} {secrets.token_hex(8)}".encode(
+            errors="replace"
+        )
+        self._changing, self._watching = connect(), connect()
+        for connection in (self._changing, self._watching):
+            connection.timeout_s, connection.is_unattended = CALL_TIMEOUT_S, True
+        self._mutex = threading.Lock()
+        self._until_s = -math.inf
+        self._is_released = threading.Event()
+
+    def __enter__(self) -> Lock:
+        if self._is_released.is_set():
+            raise ValueError(f"the lock {self.key} was released: call `lock` again to wait for it")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    @property
+    def is_held(self) -> bool:
+        # A fork has no thread that renews, and may have inherited the mutex while it was taken.
+        if os.getpid() != self._pid:
+            return False
+        with self._mutex:
+            return time.monotonic() < self._until_s
+
+    def fence(self) -> dict[str, object]:
+        """Return the fields of the condition that this lock is still held. Raises ConditionFailed if it is not."""
+        if not self.is_held:
+            raise errors.ConditionFailed(f"the lock {self.key} is no longer held: nothing was changed")
+        return {"key": self.key, "create_revision": self.revision}
+
+    def acquire(
+        self, on_wait: Callable[[str], object] = _ignore, on_term: Callable[[int, float], object] = _ignore
+    ) -> None:
+        """Wait for the lock, and begin to renew it.
+
+        on_wait: gets the holder's name when the wait begins. on_term: gets the revision, and the `time.monotonic()`
+        until which the lock is held, whenever that changes. It must not block.
+        """
+        assert not self.revision, "a Lock serves once"
+        self._on_term = on_term
+        try:
+            # To try first shows a token without the right now, and not on the day that the holder fails.
+            if not self._take(0):
+                self._wait(on_wait)
+        except BaseException:
+            self.release()
+            raise
+        finally:
+            self._watching.abort()
+
+    def release(self) -> None:
+        """Give the lock up, so that a waiter takes over at once. If no node answers, the key expires."""
+        if os.getpid() != self._pid:
+            return
+        with self._mutex:
+            if self._is_released.is_set():
+                return
+            self._is_released.set()
+            expires_s = self._until_s - self._held_s + self._ttl_s
+            self._until_s = -math.inf
+        self._watching.abort()
+        # A renewal may still be on its way. It cannot bring a deleted key back.
+        self._changing.abort()
+        if time.monotonic() >= expires_s:
+            return
+        with self._changing.clone() as connection:
+            try:
+                self._transact(connection, self.revision, deletes=[self.key])
+            except errors.ConditionFailed:
+                pass
+            except errors.RaftberryError as error:
+                log.warning("the lock %s is left to expire: %s", self.key, without_command_advice(error))
+
+    def _wait(self, on_wait: Callable[[str], object]) -> None:
+        feed = KeyFeed(self._watching, messages.WATCH_KEYS.request(key=self.key), STANDBY)
+        feed.start()
+        is_told = False
+        while feed.fetch():
+            latest = feed.ready[-1][0] if feed.ready else None
+            feed.ready.clear()
+            if latest is None or latest.value is None:
+                if self._take(0):
+                    return
+            elif latest.value == self._holder:
+                # The answer to an earlier attempt was lost.
+                if self._take(latest.create_revision):
+                    return
+            elif not is_told:
+                is_told = True
+                on_wait(latest.value[:100].decode(errors="replace"))
+        raise NotServed(f"the wait for the lock {self.key} has ended, because its client was closed")
+
+    def _take(self, revision: int) -> bool:
+        """Put the key if it has this create_revision, through any outage. Return False if it has another."""
+        next_warning_s = 0.0
+        while True:
+            sent_s = time.monotonic()
+            try:
+                revision = self._put(revision)
+            except errors.ConditionFailed:
+                return False
+            except errors.RaftberryError as error:
+                if not may_try_elsewhere(error, is_repeatable=True):
+                    raise
+                if sent_s >= next_warning_s and not self._changing.is_aborted:
+                    next_warning_s = sent_s + 60
+                    log.warning(
+                        "the lock %s waits for the cluster: %s", self.key, without_command_advice(error)
+                    )
+                self._is_released.wait(PAUSE_S_MAX)
+                continue
+            # After a late answer, too little would be left for the first renewal.
+            if time.monotonic() < sent_s + self._held_s / 2:
+                self._begin(revision, sent_s)
+                return True
+
+    def _begin(self, revision: int, sent_s: float) -> None:
+        with self._mutex:
+            if self._is_released.is_set():
+                raise NotServed(f"the lock {self.key} was released while it was taken")
+            self.revision, self._until_s = revision, sent_s + self._held_s
+            self._on_term(revision, self._until_s)
+        threading.Thread(target=self._renew, args=(sent_s,), name="raftberry-lock", daemon=True).start()
+
+    def _renew(self, sent_s: float) -> None:
+        due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
+        while not self._is_released.wait(due_s - time.monotonic()) and self.is_held:
+            sent_s = time.monotonic()
+            try:
+                self._put(self.revision)
+            except errors.ConditionFailed:
+                trouble = "its key was deleted"
+                self._hold_until(-math.inf)
+                break
+            except errors.RaftberryError as error:
+                if self._changing.is_aborted:
+                    self._hold_until(-math.inf)
+                    return
+                trouble = str(without_command_advice(error))
+                due_s = time.monotonic() + self._interval_s / 10
+            else:
+                self._hold_until(sent_s + self._held_s)
+                due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
+        if not self._is_released.is_set():
+            log.warning("the lock %s is lost: %s", self.key, trouble)
+
+    def _hold_until(self, until_s: float) -> None:
+        with self._mutex:
+            if time.monotonic() < self._until_s:
+                self._until_s = until_s
+                self._on_term(self.revision, until_s)
+
+    def _put(self, revision: int) -> int:
+        """Create the key (revision 0) or renew it, and return its create_revision."""
+        put = {"key": self.key, "value": self._holder, "ttl_seconds": self._ttl_s}
+        response = self._transact(self._changing, revision, puts=[put])
+        return revision or int(response.mod_revisions[0])
+
+    def _transact(self, connection: Connection, revision: int, **changes: object) -> Any:
+        conditions = [{"key": self.key, "create_revision": revision}]
+        return connection.call(messages.TRANSACT, messages.TRANSACT.request(conditions=conditions, **changes))

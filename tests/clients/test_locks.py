@@ -1,0 +1,162 @@
+"""Transactions and locks of the SDK, in front of a node in memory. The holder's clock moves only with the test."""
+
+from __future__ import annotations
+
+import copy
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from appliance import features
+from raftberry_grpc import Client, ConditionFailed, NotServed, OutcomeUnknown, Overloaded, locks, messages
+from tests.cli.served_node import served_cluster
+from tests.process.support.nodes import wait_for
+
+HOUR_S = 3_600
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    clock = SimpleNamespace(now_s=1_000.0)
+    monkeypatch.setattr(locks, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    monkeypatch.setattr(locks, "CALL_TIMEOUT_S", 120)
+    return clock
+
+
+@pytest.fixture
+def node():
+    with served_cluster(1) as (served,):
+        yield served
+
+
+@pytest.fixture
+def client(node):
+    with Client(node.address, spool=None, timeout_s=120) as made:
+        yield made
+
+
+def test_a_transaction_changes_all_or_nothing_and_a_watch_marks_its_end(client):
+    first = client.transact(put={"r/flow": b"10", "r/draft": "x"})
+    with client.watch_keys("r/", prefix=True) as watch:
+        assert [next(watch).is_last for _ in first] == [False, True]
+        with pytest.raises(ConditionFailed):
+            client.transact(if_revisions={**first, "r/temp": 7}, put={"r/flow": b"11"})
+        second = client.transact(if_revisions=first, put={"r/flow": b"12", "r/temp": b"71"}, delete="r/draft")
+        changes = [next(watch) for _ in range(3)]
+    assert second == {"r/flow": 3, "r/temp": 4}
+    assert changes == [
+        ("r/flow", b"12", 3, "put"),
+        ("r/temp", b"71", 4, "put"),
+        ("r/draft", None, 5, "delete"),
+    ]
+    assert [change.is_last for change in changes] == [False, False, True]
+    entry = copy.deepcopy(client.get("r/flow"))
+    assert entry == ("r/flow", b"12", 3, 0)
+    assert (entry.create_revision, entry.changed_by, entry.changed) == (1, "local", changes[0].changed)
+    assert entry.changed.year > 2000
+
+
+def test_a_waiter_takes_over_after_a_release_with_a_higher_token(client, node):
+    with ThreadPoolExecutor() as pool:
+        with client.lock("lock", ttl_s=HOUR_S) as first:
+            waiter = pool.submit(client.lock, "lock", ttl_s=HOUR_S)
+            wait_for("the waiter's watch", lambda: "Watch" in node.calls)
+            assert not waiter.done()
+            assert client.get("lock").create_revision == first.revision
+        with waiter.result() as second:
+            assert (first.is_held, second.is_held) == (False, True)
+            assert second.revision > first.revision
+    assert client.entries() == []
+
+
+def test_an_old_holder_changes_nothing_and_leaves_its_successors_lock(client):
+    with client.lock("lock", ttl_s=HOUR_S) as old:
+        assert client.put("valve", b"open", lock=old, if_revision=0) == client.get("valve").revision
+        assert not client.delete("missing", lock=old)
+        client.delete("lock")
+        new = client.lock("lock", ttl_s=HOUR_S)
+        assert old.is_held
+        for change in (
+            lambda: client.put("valve", b"stale", lock=old),
+            lambda: client.delete("valve", lock=old),
+            lambda: client.transact(put={"valve": b"stale"}, lock=old),
+            lambda: client.transact(put={"valve": b"stale"}, if_create_revisions={"lock": old.revision}),
+        ):
+            with pytest.raises(ConditionFailed):
+                change()
+    with new:
+        assert client.get("valve").value == b"open"
+        assert client.delete("valve", lock=new)
+
+
+def test_a_holder_gives_up_by_its_own_clock_before_the_key_can_expire(client, clock):
+    with client.lock("lock", ttl_s=HOUR_S) as lock:
+        clock.now_s += 0.79 * HOUR_S
+        assert lock.is_held
+        clock.now_s += 0.02 * HOUR_S
+        assert not lock.is_held
+        with pytest.raises(ConditionFailed, match="no longer held"):
+            client.put("valve", b"open", lock=lock)
+
+
+def test_a_renewal_counts_from_its_sending_and_a_late_one_brings_no_lock_back(client, clock, monkeypatch):
+    terms, put, took_s = [], locks.Lock._put, iter([0.0, 3.0, 3.0])
+
+    def slow_put(lock, revision):
+        clock.now_s += next(took_s)
+        return put(lock, revision)
+
+    monkeypatch.setattr(locks.Lock, "_put", slow_put)
+    lock = locks.Lock(client._connect, "lock", 5)
+    lock.acquire(on_term=lambda _, until_s: terms.append(until_s))
+    wait_for("the last renewal", lambda: "raftberry-lock" not in [one.name for one in threading.enumerate()])
+    assert (terms, lock.is_held) == ([1_004.0, 1_004.0], False)
+
+
+def test_a_renewal_notices_that_the_key_was_deleted(client):
+    with client.lock("lock", ttl_s=5) as lock:
+        wait_for("a renewal", lambda: client.get("lock").revision > lock.revision)
+        client.delete("lock")
+        wait_for("the loss", lambda: not lock.is_held)
+    assert client.entries() == []
+
+
+def test_a_waiter_whose_answer_was_lost_finds_its_own_key(client, monkeypatch):
+    put, revisions = locks.Lock._put, []
+
+    def lossy_put(lock, revision):
+        revisions.append(put(lock, revision))
+        if len(revisions) == 1:
+            raise OutcomeUnknown("lost")
+        return revisions[-1]
+
+    monkeypatch.setattr(locks.Lock, "_put", lossy_put)
+    monkeypatch.setattr(locks, "PAUSE_S_MAX", 0)
+    with client.lock("lock", ttl_s=HOUR_S) as lock:
+        assert revisions == [lock.revision] * 2
+
+
+@pytest.mark.parametrize("ttl_s", [0, 4, 5.5, float("inf"), float("nan")])
+def test_a_time_to_live_that_cannot_work_is_refused(client, ttl_s):
+    with pytest.raises(ValueError, match="at least 5"):
+        client.lock("lock", ttl_s=ttl_s)
+
+
+def test_a_node_without_transactions_stores_no_fenced_put(client, node):
+    with client.lock("lock", ttl_s=HOUR_S) as lock:
+        node.answers["Transact"] = grpc.StatusCode.UNIMPLEMENTED
+        with pytest.raises(NotServed, match="older version"):
+            client.put("valve", b"open", lock=lock)
+        assert client.entries("valve") == []
+
+
+def test_a_transaction_waits_for_the_upgrade_of_all_members():
+    with served_cluster(1, level=features.OLDEST) as (node,), Client(node.address, spool=None) as client:
+        request = messages.TRANSACT.request(puts=[{"key": "k"}])
+        with client._connect() as connection, pytest.raises(Overloaded, match="feature level 19"):
+            connection.call_at(connection.endpoints[0], messages.TRANSACT, request, timeout_s=120)

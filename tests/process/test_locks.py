@@ -1,0 +1,87 @@
+"""`kv lock` with real programs. No lock expires here: `script/check locks` has the faults that take time."""
+
+from __future__ import annotations
+
+import os
+import signal
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.process.support.nodes import Command, Node, wait_for
+
+STUBBORN = """
+trap '' TERM
+(setsid sh -c 'echo $$ > "$0/child"; exec sleep 600' "$0" &)
+echo $$ $PPID > "$0/program"
+exec sleep 600
+"""
+"""A program that ignores SIGTERM, with a child that has left its session and lost its parent."""
+
+
+def locking(node: Node, script: str, folder: Path, ttl: str = "1h") -> Command:
+    return Command(
+        "kv", "lock", "lock", "--ttl", ttl, "-e", node.socket, "--", "sh", "-c", script, str(folder)
+    )
+
+
+def pids_in(file: Path) -> list[int]:
+    return [int(word) for word in file.read_text().split()] if file.exists() else []
+
+
+def is_running(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+def test_three_commands_run_their_programs_one_after_the_other(node: Node, tmp_path: Path) -> None:
+    script = """
+    mkdir "$0/running" || exit 1
+    trap 'rmdir "$0/running"; exit 7' USR1
+    echo $RAFTBERRY_LOCK_REVISION $(cut -d' ' -f4 /proc/$PPID/stat) >> "$0/holders"
+    while :; do sleep 0.05; done
+    """
+    holders = tmp_path / "holders"
+    with ExitStack() as stack:
+        commands = [stack.enter_context(locking(node, script, tmp_path)) for _ in range(4)]
+        wait_for("three waiters", lambda: sum("waiting for the lock" in one.stderr for one in commands) == 3)
+        impatient = next(one for one in commands if "waiting" in one.stderr)
+        impatient.process.send_signal(signal.SIGTERM)
+        impatient.wait(status=128 + signal.SIGTERM)
+        for turn in range(1, 4):
+            wait_for("the next holder", lambda: len(pids_in(holders)) == 2 * turn)  # noqa: B023
+            revision, pid = pids_in(holders)[-2:]
+            assert node.row("kv", "get", "lock")["create_revision"] == revision
+            holder = next(one for one in commands if one.process.pid == pid)
+            holder.process.send_signal(signal.SIGUSR1)
+            holder.wait(status=7)
+    assert node.rows("kv", "list") == []
+
+
+@pytest.mark.parametrize("victim", ["command", "guardian", pytest.param("key", marks=pytest.mark.long)])
+def test_no_process_of_a_program_outlives_its_lock(node: Node, tmp_path: Path, victim: str) -> None:
+    files = tmp_path / "program", tmp_path / "child"
+    with locking(node, STUBBORN, tmp_path, ttl="30s" if victim == "key" else "1h") as command:
+        wait_for("the program", lambda: all(map(pids_in, files)))
+        pids = [pid for file in files for pid in pids_in(file)]
+        if victim == "key":
+            node.command("kv", "delete", "lock", status=None)
+            assert "no longer held" in command.wait(status=os.EX_TEMPFAIL).stderr
+        elif victim == "command":
+            command.process.send_signal(signal.SIGKILL)
+            wait_for("the end of all processes", lambda: not any(map(is_running, pids)))
+        else:
+            os.kill(pids[1], signal.SIGKILL)
+            command.wait(status=128 + signal.SIGKILL)
+        assert not any(map(is_running, pids))
+
+
+def test_a_program_gets_the_users_environment_and_leaves_no_child(node: Node, tmp_path: Path) -> None:
+    script = 'sleep 600 & echo $! > "$0/child"; echo "${GRPC_SSL_CIPHER_SUITES-unset}"; kill -HUP $$'
+    with locking(node, script, tmp_path) as command:
+        assert command.wait(status=128 + signal.SIGHUP).stdout == "unset\n"
+    assert not is_running(*pids_in(tmp_path / "child"))
