@@ -16,7 +16,7 @@ from appliance.errors import NotApplied, PermissionDenied
 from appliance.node.access.access import Caller
 from appliance.node.standby import AnyNode
 from appliance.state import OperationResult
-from appliance.state.transactions import changed_keys, check_transaction, transaction_of
+from appliance.state.keys import changed_keys, check_transaction, transaction_of
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.command_pb2 import Operation, TransactKeys
 

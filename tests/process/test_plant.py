@@ -81,8 +81,12 @@ async def test_the_subscriber_writes_good_values_and_ends_with_its_plc(node: Nod
     server.set_endpoint(url)
     server.set_security_policy([ua.SecurityPolicyType.NoSecurity])
     await server.register_namespace("plant")
-    temperature = await server.nodes.objects.add_variable("ns=2;s=Temperature", "2:Temperature", 70.0)
-    await server.nodes.objects.add_variable("ns=2;s=Running", "2:Running", True)
+    temperature = await server.nodes.objects.add_variable_with_id(
+        ua.NodeId("Temperature", 2), ua.QualifiedName("Temperature", 2), 70.0
+    )
+    await server.nodes.objects.add_variable_with_id(
+        ua.NodeId("Running", 2), ua.QualifiedName("Running", 2), True
+    )
     await server.start()
     with running(node, tmp_path, "plc.py", url) as program:
         try:

@@ -20,8 +20,8 @@ from appliance.errors import InvalidArgument, NotFound
 from appliance.node.reads.scan import capture
 from appliance.node.reads.watches import AppliedEffects
 from appliance.node.standby import AnyNode
+from appliance.state.keys import check_counts
 from appliance.state.results import KeyRecord
-from appliance.state.transactions import check_counts
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 

@@ -18,8 +18,8 @@ from appliance.model import MeterKind
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.keys import KEY_KINDS
 from appliance.state.legacy_operations import batch_by_ref
-from appliance.state.transactions import KEY_KINDS
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND

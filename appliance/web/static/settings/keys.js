@@ -44,6 +44,12 @@ const changedMeanwhile = () =>
 const expiryOf = ({ ttl_seconds }) =>
   Number(ttl_seconds) ? `Expires ${format.duration(Number(ttl_seconds))} after its last change.` : "";
 
+/** @param {Proto.KeyValue} entry */
+function lastChangeOf({ changed_unix_nano, changed_by }) {
+  if (!Number(changed_unix_nano)) return "";
+  return `Changed ${format.when(Number(changed_unix_nano) / 1e6)}${changed_by && ` by ${changed_by}`}. `;
+}
+
 /** @param {string} prefix */
 function add(prefix) {
   /** @param {{ key: string, value: string }} typed */
@@ -98,7 +104,7 @@ function keyRow(entry) {
   const { key, mod_revision } = entry;
   const remove = () =>
     conditionally(call("KeyValueService/Delete", { key, if_mod_revision: mod_revision }), changedMeanwhile());
-  const about = [describeValue(entry), `Revision ${mod_revision}. ${expiryOf(entry)}`];
+  const about = [describeValue(entry), `Revision ${mod_revision}. ${lastChangeOf(entry)}${expiryOf(entry)}`];
   return html`<${Item} key=${key} name=${key} about=${about}>
     <${ChangeButton} aria-label="Change ${key}" onPress=${() => change(entry)}>Change<//>
     <${DeleteButton} verb="Delete" what=${key} text="Programs that follow this key learn of it at once."
