@@ -22,10 +22,11 @@ from tests.process.support.client import write_request
 from tests.process.support.nodes import Node, wait_for
 from tests.system.cluster.clients import FIRST_TIME, verdict_of
 from tests.system.linearizable.fleet import SecuredFleet
-from tests.system.linearizable.history import READS, Kind, Operation, Outcome
+from tests.system.linearizable.history import CONDITIONAL, READS, TORN, Kind, Operation, Outcome
 
 METRIC: Final = "value"
 SERIES: Final = "series"
+PAIR: Final = "pair"
 KEYS: Final = ("key-a", "key-b")
 """Few, so that the clients collide."""
 
@@ -36,10 +37,15 @@ MIXED_KINDS: Final[tuple[Kind, ...]] = (
     "cas",
     "cas",
     "delete",
+    "transact",
+    "transact",
+    "list",
     "write",
     "write",
     "latest",
 )
+
+_FAMILIES: Final = {"write": SERIES, "latest": SERIES, "transact": PAIR, "list": PAIR}
 
 ATTEMPT_TIMEOUT_S: Final = 2.0
 ATTEMPTS_MAX: Final = 6
@@ -97,7 +103,7 @@ class Workload:
             self._operations[name] += 1
             self._unknown_writes[name] += operation.outcome == "unknown"
             if self._unknown_writes[name] >= UNKNOWN_WRITES_MAX or self._operations[name] >= OPERATIONS_MAX:
-                for family in (SERIES, *KEYS):
+                for family in (SERIES, PAIR, *KEYS):
                     if name == self.object_of(family):
                         self._generations[family] += 1
 
@@ -118,7 +124,7 @@ class Workload:
         """Read each object at each node, so that the history also shows a loss long after the write."""
         reader = Client(self, len(self._running), READS)
         for name, node in itertools.product(list(self._operations), self.fleet.nodes):
-            kind: Kind = "latest" if name.startswith(SERIES) else "get"
+            kind: Kind = "latest" if name.startswith(SERIES) else "list" if name.startswith(PAIR) else "get"
             wait_for(f"a read of {name} at {node.name}", lambda: reader.read(node, kind, name))  # noqa: B023
 
 
@@ -142,7 +148,7 @@ class Client:
             node = nodes[self._number % len(nodes)]
             # Each write to a dead node would be one more of unknown outcome, and show nothing.
             kind = self._rng.choice(self._kinds if self._is_answered else READS)
-            family = SERIES if kind in ("write", "latest") else self._rng.choice(KEYS)
+            family = _FAMILIES.get(kind) or self._rng.choice(KEYS)
             if kind in READS:
                 # A fault often ends a generation, and its last writes are the ones at risk.
                 age = self._rng.choice((0, 0, 0, 1))
@@ -171,7 +177,7 @@ class Client:
 
     def write(self, node: Node, kind: Kind, name: str) -> None:
         value = next(self._workload.values)
-        expected, expected_revision = self._seen.get(name, (0, 0)) if kind == "cas" else (0, 0)
+        expected, expected_revision = self._seen.get(name, (0, 0)) if kind in CONDITIONAL else (0, 0)
         call_ns = time.monotonic_ns()
         has_pending_attempt = False
         for attempt in range(ATTEMPTS_MAX if self._repeats else 1):
@@ -200,7 +206,7 @@ class Client:
         self._workload.record(done)
         if revision:
             self._seen[name] = value, revision
-        if kind == "cas" and outcome == "mismatch" and has_pending_attempt:
+        if kind in CONDITIONAL and outcome == "mismatch" and has_pending_attempt:
             # A failed condition does not use up the sequence, so an earlier attempt may still arrive and succeed. It
             # cannot have succeeded before the last one, which would then have been a duplicate.
             self._workload.record(replace(done, outcome="unknown", call_ns=attempt_ns))
@@ -222,11 +228,21 @@ class Client:
             if kind == "delete":
                 answer = keys.Delete(key_value_pb2.DeleteRequest(key=name, **once), timeout=ATTEMPT_TIMEOUT_S)
                 return "ok" if answer.deleted else "mismatch", 0
+            if kind == "transact":
+                transaction = key_value_pb2.TransactRequest(**once)
+                for offset, key in enumerate((f"{name}/a", f"{name}/b")):
+                    transaction.conditions.add(
+                        key=key, mod_revision=expected_revision and expected_revision + offset
+                    )
+                    transaction.puts.add(key=key, value=b"%d" % value)
+                return "ok", keys.Transact(transaction, timeout=ATTEMPT_TIMEOUT_S).mod_revisions[0]
             put = key_value_pb2.PutRequest(key=name, value=b"%d" % value, **once)
             if kind == "cas":
                 put.if_mod_revision = expected_revision
             return "ok", keys.Put(put, timeout=ATTEMPT_TIMEOUT_S).mod_revision
         except grpc.RpcError as error:
+            if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+                return "refused", 0  # by a node of the last release
             outcome, reason = self._examine(error)
             if outcome != "NOT_APPLIED":
                 return "unknown", 0
@@ -239,6 +255,14 @@ class Client:
             get = key_value_pb2.GetRequest(key=name, consistency=consistency)
             found = key_value_pb2_grpc.KeyValueServiceStub(channel).Get(get, timeout=ATTEMPT_TIMEOUT_S)
             return int(found.key_value.value), found.key_value.mod_revision
+        if kind == "list":
+            listing = key_value_pb2.ListRequest(prefix=f"{name}/", consistency=consistency)
+            listed = key_value_pb2_grpc.KeyValueServiceStub(channel).List(listing, timeout=ATTEMPT_TIMEOUT_S)
+            pair = [one for part in listed for one in part.key_values]
+            if not pair:
+                return 0, 0
+            is_whole = len(pair) == 2 and pair[0].value == pair[1].value
+            return int(pair[0].value) if is_whole else TORN, pair[0].mod_revision
         latest = reading_pb2.GetLatestRequest(sensor=name, metric=METRIC, consistency=consistency)
         parts = reading_pb2_grpc.ReadingServiceStub(channel).GetLatest(latest, timeout=ATTEMPT_TIMEOUT_S)
         (value,) = [value for part in parts for one in part.readings for value in one.value] or [0]

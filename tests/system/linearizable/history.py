@@ -11,16 +11,24 @@ from msgspec import Struct
 
 from tests.system.commands import run
 
-Kind = Literal["get", "put", "cas", "delete", "write", "latest"]
-"""`write` and `latest` act on a series, the others on a key. `cas` is a put with a condition."""
+Kind = Literal["get", "put", "cas", "delete", "transact", "list", "write", "latest"]
+"""`write` and `latest` act on a series, `transact` and `list` on a pair of keys, the others on a key.
+
+`cas` is a put with a condition. `transact` gives both keys one value, on a condition for each.
+"""
 
 Outcome = Literal["ok", "mismatch", "refused", "unknown"]
-"""`mismatch`: a `cas` found another value, or a `delete` no key. `refused`: the node said NOT_APPLIED."""
+"""`mismatch`: a condition found another value, or a `delete` no key. `refused`: the node said NOT_APPLIED."""
 
-READS: Final = ("get", "latest")
+READS: Final = ("get", "list", "latest")
+CONDITIONAL: Final = ("cas", "transact")
+
+TORN: Final = -1
+"""What a `list` reads if the keys of a pair differ. Nobody writes it, so the checker rejects it."""
 
 REQUIRED: Final = (
     "get ok", "put ok", "cas ok", "cas mismatch", "delete ok", "delete mismatch", "write ok", "latest ok",
+    "transact ok", "transact mismatch", "list ok",
 )  # fmt: skip
 
 
@@ -40,7 +48,7 @@ class Operation(Struct, frozen=True):
     """What was written or read. No value is written twice, and 0 means none."""
 
     expected: int = 0
-    """The value whose revision a `cas` names."""
+    """The value whose revision a `cas` or a `transact` names."""
 
     revision: int = 0
     """The key's mod_revision, if the answer had one."""

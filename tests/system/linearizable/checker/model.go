@@ -21,7 +21,7 @@ type operation struct {
 	Revision int64  `json:"revision"`
 }
 
-// state is a key, or the latest reading of a series. The value 0 means that there is none.
+// state is a key, a pair of keys that change together, or the latest reading of a series. The value 0 means that there is none.
 type state struct {
 	value int64
 	// revision is 0 until an answer has told it. It exposes a put that was applied twice.
@@ -30,12 +30,14 @@ type state struct {
 
 // outcomes lists what each kind of operation can end with.
 var outcomes = map[string][]string{
-	"get":    {"ok"},
-	"latest": {"ok"},
-	"put":    {"ok", "refused", "unknown"},
-	"write":  {"ok", "refused", "unknown"},
-	"cas":    {"ok", "refused", "unknown", "mismatch"},
-	"delete": {"ok", "refused", "unknown", "mismatch"},
+	"get":      {"ok"},
+	"latest":   {"ok"},
+	"put":      {"ok", "refused", "unknown"},
+	"write":    {"ok", "refused", "unknown"},
+	"cas":      {"ok", "refused", "unknown", "mismatch"},
+	"list":     {"ok"},
+	"transact": {"ok", "refused", "unknown", "mismatch"},
+	"delete":   {"ok", "refused", "unknown", "mismatch"},
 }
 
 func (op operation) isValid() bool {
@@ -51,7 +53,7 @@ func (op operation) isValid() bool {
 func step(before state, op operation) (bool, state) {
 	written := state{op.Value, op.Revision}
 	switch op.Kind {
-	case "get", "latest":
+	case "get", "list", "latest":
 		return op.Value == before.value && (before.revision == 0 || op.Revision == before.revision), written
 	case "put":
 		return true, written
@@ -61,7 +63,7 @@ func step(before state, op operation) (bool, state) {
 			return true, before
 		}
 		return true, written
-	case "cas":
+	case "cas", "transact":
 		if before.value != op.Expected {
 			return op.Outcome != "ok", before
 		}
@@ -80,8 +82,8 @@ var model = porcupine.Model{
 	Step: func(before, input, _ any) (bool, any) { return step(before.(state), input.(operation)) },
 	DescribeOperation: func(input, _ any) string {
 		op := input.(operation)
-		if op.Kind == "cas" {
-			return fmt.Sprintf("cas %d to %d at %s: %s", op.Expected, op.Value, op.Node, op.Outcome)
+		if op.Kind == "cas" || op.Kind == "transact" {
+			return fmt.Sprintf("%s %d to %d at %s: %s", op.Kind, op.Expected, op.Value, op.Node, op.Outcome)
 		}
 		return fmt.Sprintf("%s %d at %s: %s", op.Kind, op.Value, op.Node, op.Outcome)
 	},

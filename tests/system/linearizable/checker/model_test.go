@@ -29,6 +29,7 @@ func TestLinearizableHistoriesAreAccepted(t *testing.T) {
 		"an unknown delete applies":     "delete unknown; put ok 1; get ok 1; get ok 0",
 		"a late reading is not latest":  "write ok 2; write ok 1; latest ok 2",
 		"an unknown write applies late": "write unknown 2; write ok 1; latest ok 1; latest ok 2",
+		"a pair's life":                 "list ok 0; transact ok 1 0; transact mismatch 2 0; transact unknown 3 1; list ok 3",
 		"a read tells the revision":     "put unknown 1; get ok 1 0 8; get ok 1 0 8",
 	} {
 		if found := judge(inTurn(text), time.Hour); len(found.Accepted) != 1 {
@@ -50,6 +51,8 @@ func TestAnomaliesAreRejected(t *testing.T) {
 		"an unknown cas ignores its key": "put ok 1; cas unknown 2 7; get ok 2",
 		"a put has two revisions":        "put ok 1 0 8; get ok 1 0 9",
 		"two swaps of one value":         "put ok 1; cas ok 2 1; cas ok 3 1",
+		"half a transaction":             "transact ok 1 0; transact unknown 2 1; list ok -1",
+		"two transactions of one pair":   "transact ok 1 0; transact ok 2 1; transact ok 3 1",
 		"a false mismatch":               "put ok 1; cas mismatch 2 1",
 		"a mismatch applies":             "put ok 1; cas mismatch 2 7; get ok 2",
 		"a deleted key returns":          "put ok 1; delete ok; get ok 1",

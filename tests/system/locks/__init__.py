@@ -1,0 +1,1 @@
+"""`script/check locks`: three commands compete for one lock under faults."""
