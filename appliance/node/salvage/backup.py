@@ -42,6 +42,9 @@ class Losses(Struct):
     failed_entries: dict[int, str] = field(default_factory=dict)
     """The error of each entry that cannot be applied, by its index. Each lies in a gap."""
 
+    uncertain_from_ns: int | None = None
+    """The time from which entries of an old feature level may have had other results in the cluster."""
+
     series: list[SeriesLoss] = field(default_factory=list)
     settings: list[str] = field(default_factory=list)
     has_lost_series: bool = False
@@ -84,6 +87,7 @@ def salvage_directory(
         state = replay.state
         losses.gaps = replay.gaps
         losses.failed_entries = replay.failed
+        losses.uncertain_from_ns = replay.uncertain_from_ns
         if state.position == LOG_START:
             raise DataDirectoryRefused(f"nothing in {data} can be read: no backup was written")
         # The new records are of today's formats, which the level must keep from earlier releases.
