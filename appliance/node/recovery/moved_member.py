@@ -169,11 +169,6 @@ class MovedMember:
         logged = self._holding.configuration.members if self._holding else ()
         return (*logged, *self._identity.members)
 
-    def _called_members(self, member_ids: set[int]) -> tuple[Member, ...]:
-        """Return each of these members once, however many addresses it may have."""
-        by_id = {member.member_id: member for member in self.to_call() if member.member_id in member_ids}
-        return tuple(by_id.values())
-
     def _learn_addresses(self, answers: Sequence[Answer]) -> None:
         """Remember where the answers and the other cards' calls locate the members, for the next roll call."""
         self._advertised = [

@@ -64,7 +64,7 @@ function NodeRows({ name, status }) {
     return status.wired_sensors.map((wired) => html`<${WiredRow} key=${wired.sensor} wired=${wired} node=${name} />`);
   const why = status?.wired_every_seconds
     ? "has found no sensor"
-    : "does not look for sensors: wired.every is 0, or its version is too old";
+    : "does not look for sensors: wired.every is 0";
   return html`<li class="arrival hint">${name} ${status ? why : "is unreachable"}.</li>`;
 }
 
