@@ -7,7 +7,7 @@ from typing import Final
 
 from appliance.alarms.notifications import UNREACHED_AFTER_NS
 from appliance.problems import PROBLEMS, Notify, Route
-from appliance.times.text import duration_text
+from appliance.util.units import duration_text
 
 PAGE: Final = Path(__file__).resolve().parents[1] / "docs/reference/problems.md"
 HEAD: Final = "| code | severity | text | alarm targets are notified |\n|---|---|---|---|\n"

@@ -18,12 +18,12 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.retention.watched_windows import watched_widths
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
-from appliance.times.text import duration_text
 from appliance.tsdb.corrections import SeriesCorrections, stretch_at
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 from appliance.tsdb.series.row import Series
 from appliance.util.quoting import quoted
+from appliance.util.units import duration_text
 
 STALE_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
 """The age of the newest watched reading at which the list of alarms suggests that the device was renamed."""

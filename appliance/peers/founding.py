@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from google.protobuf.message import DecodeError
 from msgspec import Struct
@@ -272,6 +272,5 @@ def _check_distinct(own: Founder, responses: Mapping[str, FounderResponse]) -> N
             )
 
 
-def _listed(names: object) -> str:
-    assert isinstance(names, set | Mapping)
+def _listed(names: Iterable[str]) -> str:
     return ", ".join(sorted(names)) or "nobody"

@@ -1,4 +1,4 @@
-"""Times and durations as people read them, from nanoseconds. Pure functions."""
+"""Times as people read them, from nanoseconds. Pure functions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import Final
 from appliance.times.nanoseconds import SECOND_NS
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
 
 def format_time(time_unix_nano: int, *, separator: str = "T", suffix: str = "Z") -> str:
@@ -36,19 +35,6 @@ def format_local_time(time_unix_nano: int, zone: tzinfo | None, *, is_exact: boo
     millis = nanos // 1_000_000
     fraction = _fraction(nanos) if is_exact else f".{millis:03d}" if millis else ""
     return f"{timestamp.isoformat(' ')[:19]}{fraction} {timestamp.tzname()}"
-
-
-def duration_text(duration_ns: int) -> str:
-    """Return a duration in its two largest units: `10 min`, `1 h 30 min`."""
-    seconds = duration_ns // SECOND_NS
-    parts: list[str] = []
-    for unit, size in _UNITS:
-        count, seconds = divmod(seconds, size)
-        if count:
-            parts.append(f"{count} {unit}")
-        elif parts:
-            break
-    return " ".join(parts[:2]) or "0 s"
 
 
 def _fraction(nanos: int) -> str:

@@ -51,6 +51,8 @@ _DURATION_UNITS_WITH_WEEKS: Final = dict(
 
 _UNIT_WORDS: Final = {"s": "second", "m": "minute", "h": "hour", "d": "day", "y": "year"}
 
+_SECONDS_PER_UNIT: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
+
 _NUMBER: Final = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)\s*([A-Za-z]*)", re.ASCII)
 
 
@@ -109,6 +111,19 @@ def spell_duration(duration_ns: int) -> str:
 def spell_keep(keep_ns: int) -> str:
     """Return a retention period in words: `for 90 days`, or `for ever` for 0."""
     return f"for {spell_duration(keep_ns)}" if keep_ns else "for ever"
+
+
+def duration_text(duration_ns: int) -> str:
+    """Return a duration in its two largest units: `10 min`, `1 h 30 min`."""
+    seconds = duration_ns // DURATION_UNITS["s"]
+    parts: list[str] = []
+    for unit, size in _SECONDS_PER_UNIT:
+        count, seconds = divmod(seconds, size)
+        if count:
+            parts.append(f"{count} {unit}")
+        elif parts:
+            break
+    return " ".join(parts[:2]) or "0 s"
 
 
 def format_duration(duration_ns: int) -> str:

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from appliance.alarms.interfaces import LINES_MAX, Message
 from appliance.state.alarms.node_problems import NODES_ALARM
 from appliance.state.alarms.texts import LATE_FROM_NS, sentence
-from appliance.times.text import duration_text
 from appliance.util.terminal_text import without_direction_controls
+from appliance.util.units import duration_text
 
 
 def title_of(message: Message) -> str:

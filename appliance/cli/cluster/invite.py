@@ -17,7 +17,7 @@ from appliance.node.access.tokens import parse_invite
 from appliance.rpc.methods import CREATE_INVITE, GET_STATUS, OPEN
 from appliance.util.addresses import DEFAULT_PORTS, split_address
 from appliance.util.shell import shell_command
-from appliance.util.units import Duration
+from appliance.util.units import Duration, duration_text
 from raftberry.v1 import access_pb2, cluster_pb2, local_pb2
 from raftberry_grpc.connection import Connection
 
@@ -89,7 +89,7 @@ def invite(
     if replace:
         note(f"{made.replaced_name} stays a member until the new machine joins, which may have its name")
     times = "once" if uses == 1 else f"{uses} times"
-    note(f"on the other machine, within {_format_ttl(ttl_seconds)}, {times}:")
+    note(f"on the other machine, within {duration_text(ttl)}, {times}:")
     if not discover:
         click.echo(shell_command("sudo raftberry join", made.host, made.invite))
         return
@@ -148,10 +148,3 @@ def _await_secured(connection: Connection, deadline_s: float, *, boots: int) -> 
         if time.monotonic() > deadline_s:
             raise problem
         time.sleep(PAUSE_S)
-
-
-def _format_ttl(seconds: int) -> str:
-    for unit, name in ((3600, "h"), (60, "min")):
-        if seconds % unit == 0:
-            return f"{seconds // unit} {name}"
-    return f"{seconds} s"

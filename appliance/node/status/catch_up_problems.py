@@ -11,8 +11,7 @@ from appliance.model import MemberId
 from appliance.replication.core import NodeCore
 from appliance.replication.status import CatchUpStatus, Obstacle, Problem
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.times.text import duration_text
-from appliance.util.units import format_mib
+from appliance.util.units import duration_text, format_mib
 
 _OBSTACLES: Final[Mapping[str, str]] = {
     Obstacle.RESTARTS: (

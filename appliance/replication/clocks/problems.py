@@ -15,7 +15,7 @@ from appliance.replication.advice import SET_CLOCK
 from appliance.replication.clocks.cluster_clock import ClusterClock, MemberClock, TimeSource, agree
 from appliance.replication.status import Problem
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.times.text import duration_text
+from appliance.util.units import duration_text
 
 _MINUTE_NS: Final = 60 * SECOND_NS
 _DAY_NS: Final = 24 * 60 * _MINUTE_NS

@@ -9,7 +9,8 @@ from appliance.replication.parts import NodeParts
 from appliance.state.retention.clock import UNCONFIRMED_LAG_NS_MAX
 from appliance.state.retention.policies import PolicyTable
 from appliance.times.nanoseconds import DAY_NS
-from appliance.times.text import duration_text, format_time
+from appliance.times.text import format_time
+from appliance.util.units import duration_text
 
 REPORTED_LAG_NS: Final = 7 * DAY_NS
 """A Pi that is switched off every night lags by up to a few days, which is no problem."""

@@ -12,9 +12,10 @@ from appliance.names.roll_ups import ROLL_UP_DELAY_NS, rolled_from, usual_ns
 from appliance.state.alarms.rules import END_AFTER_MIN_NS
 from appliance.state.descriptions.layer import NumberWords, words_by_number
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.times.text import duration_text, format_time
+from appliance.times.text import format_time
 from appliance.util.probe_errors import PROBES
 from appliance.util.quoting import quoted
+from appliance.util.units import duration_text
 from raftberry.internal.v1 import command_pb2
 
 _BYTE_UNITS: Final = (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3))

@@ -9,7 +9,7 @@ from appliance.alarms.notify.requests import is_firing, should_alert
 from appliance.alarms.notify.texts import text_of
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import Wording, number_text, sentence
-from appliance.times.text import duration_text
+from appliance.util.units import duration_text
 from raftberry.internal.v1 import command_pb2
 
 MINUTE_NS = 60 * 10**9
