@@ -70,6 +70,7 @@ class Engine:
         on_confirmed: Callable[[], None],
         schedule_tick: Callable[[int], None],
         delay_ns: Callable[[], int],
+        loop_wait_ns: Callable[[], int],
         may_take_over: Callable[[int], bool],
         options: ConsensusOptions,
         clock: Clock,
@@ -106,7 +107,7 @@ class Engine:
         self._reads = Reads(self._replica, self._core, on_confirmed)
         self._flow = Flow(self._replica, self._core, self._reschedule, self._guard.send_probe)
         self._overtaking = Overtaking(self._replica, self._reads, send_bulk)
-        self._slow_link = SlowLink(self._replica, self._election, send_bulk)
+        self._slow_link = SlowLink(self._replica, self._election, send_bulk, loop_wait_ns)
         old_entries = OldEntries(
             self._replica, self._core, read_log, self._guard.on_library_message, self._reschedule
         )
@@ -587,7 +588,8 @@ class Engine:
     def _check_pace(self) -> None:
         """Overtake late frames and give way if the link fails, once per heartbeat. Call it just before a round."""
         if self._overtaking.is_due():
-            self._slow_link.sample(self._overtaking.send_heartbeats())
+            self._overtaking.send_heartbeats()
+            self._slow_link.sample(self._reads.begun)
 
     def _has_skipped_followers(self) -> bool:
         """Return whether PySyncObj skips a follower, which is paused, or waits for a snapshot or for old entries."""

@@ -32,8 +32,8 @@ class Overtaking:
     def is_due(self) -> bool:
         return self._replica.now_ns() >= self._due_ns
 
-    def send_heartbeats(self) -> list[MemberId]:
-        """Send the latest round to the followers whose echo on the live lane is overdue, and return them.
+    def send_heartbeats(self) -> None:
+        """Send the latest round to the followers whose echo on the live lane is overdue.
 
         Call it if it is due, just before that round leaves on the live lane. Its echo is overdue at the next call.
         """
@@ -52,7 +52,6 @@ class Overtaking:
             if (confirmed_ms_ago := reads.confirmed_ms_ago()) is not None:
                 frame.heartbeat.confirmed_ms_ago = confirmed_ms_ago
             self._send_bulk(member, frame)
-        return overdue
 
     def answer(self, leader: MemberId, round_number: int) -> None:
         """Echo an overtaking heartbeat on the bulk lane, since a forwarded write may occupy the live one."""

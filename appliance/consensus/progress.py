@@ -37,7 +37,8 @@ class LinkUse(Struct):
     """Forwarded writes, and parts of frames."""
 
     probed_bytes: int = 0
-    """The padding of its latest trial."""
+    probe_count: int = 0
+    """The padding and the probes of its latest trial."""
 
 
 class Progress(Struct):

@@ -2,12 +2,14 @@
 
 No rate is too low by itself: all links may be as slow, or the follower's own may be the slow one. So the leader lets
 the late followers try their links (link_trial.py). Invariant: it hands over only if a follower has exchanged with a
-majority far more than the leader delivers, and could not do so with the leader at the same time. Loop thread only.
+majority far more than the leader delivers, and could not do so with the leader at the same time. What the leader's
+own busy loop explains is not held against its link. Loop thread only.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct, field
@@ -34,6 +36,17 @@ GOAL_BYTES_MIN: Final = 256 * KIB
 GOAL_BYTES_MAX: Final = 8 * MIB
 """The largest trial. A leader that delivers more than its 2 MiB/s is limited by CPU and disks, like any other."""
 
+LOOP_WAITS_PER_ECHO: Final = 16
+"""The waits for the leader's loop that may make an echo late. It queues behind forwarded writes."""
+
+LOOP_WAITS_PER_PROBE: Final = 4
+"""The same for a probe, which the leader reads, handles and sends back."""
+
+
+class _Round(Struct, frozen=True):
+    number: int
+    sent_ns: int
+
 
 class _Passed(Struct, frozen=True):
     """A follower's report of quick links to a majority."""
@@ -59,27 +72,36 @@ class _Period(Struct):
 
 
 class SlowLink:
-    def __init__(self, replica: Replica, election: Election, send_bulk: Send) -> None:
+    def __init__(
+        self, replica: Replica, election: Election, send_bulk: Send, loop_wait_ns: Callable[[], int]
+    ) -> None:
         self._replica = replica
         self._election = election
         self._send_bulk = send_bulk
+        self._loop_wait_ns = loop_wait_ns
+        self._rounds = deque([_Round(0, 0)])
+        """The latest round whose echo is due, and the later ones."""
+
         self._period = _Period()
         self._sampled_ns = 0
         self._trial_count = 0
         self._limit = HandoverLimit()
 
-    def sample(self, overdue: Iterable[MemberId]) -> None:
+    def sample(self, round_number: int) -> None:
         """Note the followers whose echo on the live lane is overdue. Call it as the leader, once per heartbeat.
 
-        An echo waits for the frames before it in both directions, and for no disk.
+        An echo waits for the frames before it in both directions, and for no disk. round_number: the round that
+        leaves now.
         """
         replica, period = self._replica, self._period
         now_ns = replica.now_ns()
         # A longer gap is a pause of this node, and says nothing about a link.
         elapsed_ns = min(now_ns - self._sampled_ns, 2 * replica.options.heartbeat_ns)
         self._sampled_ns = now_ns
-        for member in overdue:
-            replica.followers[member].link.late_ns += elapsed_ns
+        due_round = self._advance_rounds(_Round(round_number, now_ns))
+        for progress in replica.followers.values():
+            if progress.live_echoed_round < due_round:
+                progress.link.late_ns += elapsed_ns
         if period.term != replica.log.term:
             self._begin_period(PERIOD_NS_MIN)
         elif period.successors:
@@ -91,9 +113,20 @@ class SlowLink:
         elif now_ns - period.began_ns >= period.length_ns:
             self._end_period()
 
+    def _advance_rounds(self, leaving: _Round) -> int:
+        """Note a round that leaves, and return the latest one whose echo should have been read by now."""
+        patience_ns = max(self._replica.options.heartbeat_ns, LOOP_WAITS_PER_ECHO * self._loop_wait_ns())
+        rounds = self._rounds
+        rounds.append(leaving)
+        while leaving.sent_ns - rounds[1].sent_ns >= patience_ns:
+            rounds.popleft()
+        return rounds[0].number
+
     def on_probe(self, member: MemberId, probe: peer_pb2.LinkProbe) -> None:
         if probe.trial == self._trial_count:
-            self._replica.followers[member].link.probed_bytes += len(probe.padding)
+            link = self._replica.followers[member].link
+            link.probed_bytes += len(probe.padding)
+            link.probe_count += 1
 
     def on_trial_passed(self, member: MemberId, report: peer_pb2.LinkTrialPassed) -> None:
         if report.number == self._trial_count and self._period.passed is None:
@@ -159,8 +192,11 @@ class SlowLink:
         period.passed = None
         if passed.member not in replica.others or passed.member not in replica.connected:
             return
-        if 2 * replica.followers[passed.member].link.probed_bytes >= period.goal_bytes:
+        link = replica.followers[passed.member].link
+        if 2 * link.probed_bytes >= period.goal_bytes:
             return
+        if 2 * link.probe_count * LOOP_WAITS_PER_PROBE * self._loop_wait_ns() >= TRIAL_NS:
+            return  # the probes waited for this node's loop for half of the trial
         # If only the path to that follower is slow, one of its peers has quick links to both. So they go first.
         candidates = [*(member for member in replica.others if member in passed.quick_members), passed.member]
         period.successors = sorted(

@@ -170,6 +170,7 @@ def assemble(
         send=lambda member, frame, is_bulk: parts.links.send(member, frame, bulk=is_bulk),
         wake=lambda: parts.node.wake(),  # noqa: PLW0108 - there is no node yet
         address_setter=UnitSetter(config),
+        cpu_ns=time.process_time_ns,
         on_job_failed=lambda job, error: log.error("the job for %s has failed", job, exc_info=error),
         on_store_replaced=replaced,
         on_quarantined=quarantined,

@@ -43,6 +43,9 @@ class NodeHooks(Struct, frozen=True, kw_only=True):
     is_clock_synchronized: Callable[[], bool | None] = lambda: True
     """Returns whether a time service keeps the node's clock right, or None if that is not known."""
 
+    cpu_ns: Callable[[], int] | None = None
+    """Returns the CPU time that the process has used. With it, the node measures how long work waits for its loop."""
+
     on_job_failed: Callable[[str, Exception], None] = _reraise
     """Called with the name and the error of a job that only reads the state. If it returns, the node goes on."""
 

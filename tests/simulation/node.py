@@ -38,6 +38,9 @@ WAKE_US_MAX = (40, 300, 2_000, 0)
 CALLS_PER_CHECK_MAX = 60
 """The most events between two checks for missed wake-ups. A check costs as much as ten events."""
 
+TURNS_PER_EVENT = 3
+"""The iterations of a busy loop until it has handled a frame, a request or a thread's result. A timer needs one."""
+
 
 class Phone(Protocol):
     def sender(self, process: Process) -> NotificationSender:
@@ -204,6 +207,11 @@ class Process:
         self.workers = SimWorkers(self, machine.schedule, machine.rng, machine.speed)
         self.run_count = 0
         self._slow_apply: SlowApply | None = None
+        self._loop_wait_ns = 0
+        self._cpu_percent = 0
+        self._cpu_ns = self._cpu_counted_ns = 0
+        self._turns: deque[list[Action]] = deque()
+        """The events of the next iterations of a busy loop. It is empty while the loop is prompt."""
 
     def begin(self) -> None:
         machine = self.machine
@@ -230,6 +238,7 @@ class Process:
             hooks=NodeHooks(
                 send=self._send,
                 wake=self.wake,
+                cpu_ns=self._count_cpu,
                 is_clock_synchronized=lambda: machine.clock.is_synchronized,
                 address_setter=self.watcher.address_setter(self),
                 on_members_heard=self._remember_members,
@@ -259,6 +268,12 @@ class Process:
     # the loop --------------------------------------------------------------------------------------------
 
     def call(self, action: Action) -> None:
+        if self._turns:
+            self._turns[-1].append(action)
+        else:
+            self._call(action)
+
+    def _call(self, action: Action) -> None:
         if not self.is_alive:
             return
         if self.is_paused:
@@ -315,6 +330,32 @@ class Process:
             self._slow_apply = SlowApply(self.core, self._schedule, self.call, entry_ns)
         self._slow_apply.entry_ns = entry_ns
 
+    def set_loop_wait(self, wait_ns: int, *, cpu_percent: int) -> None:
+        """Let work wait for the loop, while the process uses this part of a core: all of it under its own load."""
+        self._count_cpu()
+        self._loop_wait_ns, self._cpu_percent = wait_ns, cpu_percent
+        if wait_ns and not self._turns:
+            self._turns.extend([] for _ in range(TURNS_PER_EVENT))
+            self._turn()
+
+    def _turn(self) -> None:
+        """Run one iteration of a busy loop, or all that are left if it is busy no longer."""
+        if self._loop_wait_ns and self.is_alive:
+            actions = self._turns.popleft()
+            self._turns.append([])
+            # At a random moment, a third of the longest iteration is left on average.
+            self._schedule.after(self.machine.rng.randint(1, 3 * self._loop_wait_ns), self._turn)
+        else:
+            actions = [action for turn in self._turns for action in turn]
+            self._turns.clear()
+        for action in actions:
+            self._call(action)
+
+    def _count_cpu(self) -> int:
+        self._cpu_ns += (self._schedule.now_ns - self._cpu_counted_ns) * self._cpu_percent // 100
+        self._cpu_counted_ns = self._schedule.now_ns
+        return self._cpu_ns
+
     def was_paused_within(self, duration_ns: int) -> bool:
         """Return whether the process is paused, or was within the last `duration_ns`."""
         resumed_ns = self._resumed_ns
@@ -330,13 +371,13 @@ class Process:
         missed = self._missed
         self._missed = deque()
         while missed and self.is_alive:
-            self.call(missed.popleft())
+            self._call(missed.popleft())
 
     def wake(self) -> None:
         if not self._is_run_planned:
             self._is_run_planned = True
             delay_us = self.machine.rng.randint(1, self.machine.wake_us_max or 1)
-            self._schedule.after(delay_us * MICROSECOND_NS, lambda: self.call(self._run_planned_jobs))
+            self._schedule.after(delay_us * MICROSECOND_NS, lambda: self._call(self._run_planned_jobs))
 
     def _run_planned_jobs(self) -> None:
         if self._is_run_planned:
@@ -362,10 +403,12 @@ class Process:
         if timer_ns != self._timer_ns or not self.is_alive:
             return
         self._timer_ns = None
-        if self._schedule.now_ns >= self._due_ns:
-            self.call(self._run_jobs)
-        else:
+        if self._schedule.now_ns < self._due_ns:
             self._set_timer()
+        elif self._turns:
+            self._turns[0].append(self._run_jobs)
+        else:
+            self._call(self._run_jobs)
 
     def _send(self, member: MemberId, frame: peer_pb2.Frame, is_bulk: bool) -> bool:
         return self.watcher.sending(self, member, frame, is_bulk=is_bulk)

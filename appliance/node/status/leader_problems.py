@@ -30,6 +30,12 @@ def slow_leader_problem(core: NodeCore) -> str:
         case Cause.APPLY:
             fact = f"writes and alarms wait for {core.log.last_index - core.engine.applied_index:,} entries of its log"
             advice = "let it apply them, and check its load if they do not become fewer"
+        case Cause.CPU:
+            fact = f"a write waits up to {delay_ns / SECOND_NS:.1f} s for its processor"
+            if 2 * core.work_delay.inherited_ns() >= delay_ns:
+                advice = "its own load keeps it busy, so send fewer requests, or spread them over the nodes"
+            else:
+                advice = "stop other programs on its machine, and check its memory"
     if core.handover.has_handed_over_often():
         obstacle = "it has handed over too often in this hour"
     else:

@@ -132,11 +132,11 @@ class Handover:
         ]
 
     def _is_quicker(self, follower: MemberId, delay_ns: int) -> bool:
-        """Compare a follower with this leader's delay."""
+        """Compare a follower, under the load that it would inherit, with this leader's delay."""
         stated_ns = self._node.engine.delay_of(follower)
         if stated_ns == UNFIT_MS * MILLISECOND_NS:
             return delay_ns >= HUNG_NS
-        return is_far_quicker(stated_ns, than_ns=delay_ns)
+        return is_far_quicker(max(stated_ns, self._delay.inherited_ns()), than_ns=delay_ns)
 
     def has_handed_over_often(self) -> bool:
         """Return whether this hour's handovers are used up. A load that follows the leader makes each look slow."""
