@@ -151,6 +151,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "web_certificate": _public(WARNING, Notify(NODE, "its web certificate is in order", CHORE_NS)),
     "insecure": _public(WARNING),
     "devices_port_closed": _public(CRITICAL, Notify(NODE, "its port for boards is open", CHORE_NS)),
+    "connection_limit": _public(CRITICAL, Notify(NODE, "its port for gRPC takes new connections again", TELL_AFTER_NS)),
     "name_clash": _public(WARNING, Notify(NODE, "it no longer hears another cluster with its name", CHORE_NS)),
     "address_yielded": _public(CRITICAL, Notify(LEADER, "it has taken the shared address and the name")),
     # These two become outages while no node holds the address. Only that is notified of the first.

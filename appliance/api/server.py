@@ -21,6 +21,7 @@ from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.calls import Service, log
 from appliance.api.change_log import logged_handlers
+from appliance.api.connections import CONNECTIONS_MAX, IDLE_MS, ConnectionWatch
 from appliance.api.open_streams import OpenStreams
 from appliance.api.reflection import reflection_handlers
 from appliance.api.services import (
@@ -52,16 +53,13 @@ from raftberry_grpc.channels import keepalive
 CONCURRENT_CALLS_PER_CONNECTION_MAX: Final = 1_000
 """The most HTTP/2 streams of one connection. A client that wants more waits in its own library."""
 
-CONNECTIONS_MAX: Final = 2_000
-"""The most connections of one port. gRPC closes further ones unread. They take some 100 MB at worst, and far fewer
-file descriptors than the service may open."""
+UNREAD_CALLS_MAX: Final = limits.PROPOSALS_PENDING_MAX
+"""The most calls that may wait in gRPC's core for the loop, as many as the node would accept. The core cancels further
+ones without a reason. By default it begins at 1,000, which sensors exceed that write on the same second."""
 
 HANDSHAKE_TIMEOUT_MS: Final = 20_000
 """The time for a handshake: as long as gRPC's clients give an attempt to connect. Between its calls, a blocking client
 on gRPC 1.51 (Debian 12) looks at its socket only every 5 s, and needs up to three such steps to reconnect with TLS."""
-
-IDLE_MS: Final = 300_000
-"""The time after which a connection without calls is closed."""
 
 UNIX_PREFIX: Final = "unix:"
 SOCKET_MODE: Final = 0o660
@@ -96,6 +94,8 @@ _OPTIONS: Final = (
     # again.
     ("grpc.max_connection_idle_ms", IDLE_MS),
     ("grpc.max_allowed_incoming_connections", CONNECTIONS_MAX),
+    ("grpc.server.max_pending_requests", UNREAD_CALLS_MAX),
+    ("grpc.server.max_pending_requests_hard_limit", UNREAD_CALLS_MAX),
 )
 
 
@@ -156,7 +156,8 @@ class ClientServer:
         self._credentials = credentials
         self._health = health.aio.HealthServicer()
         self._health_changes: asyncio.Queue[bool] = asyncio.Queue()
-        self._health_task: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self.connections = ConnectionWatch()
         self._server: Server | None = None
         self.port = 0
         self.tally: Counter[tuple[str, str]] = Counter()
@@ -175,11 +176,12 @@ class ClientServer:
         self._node.usage.before_report.add(self._note_open_calls)
         await self._set_health(has_quorum=self._node.has_quorum())
         self._node.on_quorum_change.append(self._health_changes.put_nowait)
-        self._health_task = asyncio.create_task(self._follow_quorum(), name="api-health")
+        self._tasks = [asyncio.create_task(self._follow_quorum(), name="api-health")]
         server.start()
         if self._address.startswith(UNIX_PREFIX):
             log.info("local socket opened address=%s", self._address)
         else:
+            self._tasks.append(asyncio.create_task(self.connections.run(self.port), name="api-connections"))
             log.info("client port opened address=%s port=%d", self._address, self.port)
 
     async def stop(self, grace: float) -> None:
@@ -190,8 +192,8 @@ class ClientServer:
         self._server = None
         self._node.usage.before_report.discard(self._note_open_calls)
         self._node.on_quorum_change.remove(self._health_changes.put_nowait)
-        if self._health_task is not None:
-            self._health_task.cancel()
+        for task in self._tasks:
+            task.cancel()
         await self._health.enter_graceful_shutdown()
         await server.stop(grace)
         self._streams.close()

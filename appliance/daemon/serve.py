@@ -432,6 +432,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         describe_broker=parts.broker.describe,
         ask_broker=parts.broker_calls.ask,
     )
+    parts.node.other_problems.append(client.connections.problems)
     ingest = parts.ingest
     process_info = ProcessInfo(
         config.data,

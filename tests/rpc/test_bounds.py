@@ -10,7 +10,7 @@ import os
 import socket
 import struct
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import Any, Final
 
 import grpc
@@ -18,6 +18,7 @@ import pytest
 from grpc import aio
 
 from appliance.api import server as client_port
+from appliance.api.connections import ConnectionWatch
 from appliance.peers import wire
 from appliance.rpc import Call, Server
 
@@ -96,6 +97,33 @@ async def test_a_connection_above_the_maximum_is_closed(port: str) -> None:
         assert SETTINGS not in (await asyncio.to_thread(lambda: until_closed([greeted(where)])))[0]
         for one in held:
             one.close()
+
+
+@pytest.mark.parametrize(("count", "is_told"), [(2, False), (3, True), (4, True)])
+async def test_a_port_with_all_its_connections_is_a_problem(count: int, is_told: bool) -> None:
+    watch = ConnectionWatch(3)
+    async with serving("client", max_allowed_incoming_connections=3) as where:
+        with ExitStack() as held:
+            for _ in range(count):
+                connection = held.enter_context(greeted(where))
+                with suppress(ConnectionError):
+                    await asyncio.to_thread(connection.recv, 1)
+            await watch.count(where)
+            assert [problem.code for problem in watch.problems()] == ["connection_limit"] * is_told
+            await watch.count(0)
+            assert not watch.problems()
+
+
+@pytest.mark.slow
+async def test_thousands_of_calls_that_arrive_while_the_loop_is_busy_are_all_answered() -> None:
+    async with serving("client", max_concurrent_streams=5_000) as where:
+        with grpc.insecure_channel(f"127.0.0.1:{where}") as channel:
+            call: Any = channel.unary_unary("/test/call")
+            await asyncio.to_thread(call, b"")
+            # Nothing is awaited here, so the server's loop takes none of them.
+            calls = [call.future(b"x", timeout=PATIENCE_S) for _ in range(3_500)]
+            codes = await asyncio.to_thread(lambda: {one.code() for one in calls})
+    assert codes == {grpc.StatusCode.OK}
 
 
 async def test_a_connection_without_a_call_is_sent_goaway() -> None:

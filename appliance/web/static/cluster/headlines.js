@@ -45,6 +45,7 @@ const HEADLINES = {
   token_expired: "A token has expired.",
   web_certificate: "The web certificate is not in order on NODES.",
   insecure: "Ports are open without encryption on NODES.",
+  connection_limit: "The port for gRPC takes no more connections on NODES.",
   devices_port_closed: "The port for boards is closed on NODES.",
   name_clash: "This cluster shares its name with another cluster.",
   address_yielded: "This cluster leaves the shared address and the name to another holder.",
