@@ -72,6 +72,7 @@ class ForwardStatus(Struct, frozen=True):
     refusal_status_code: int = 0
     doubtful_series_count: int = 0
     last_gap_unix_nano: int = 0
+    not_sent_count: int = 0
 
     @classmethod
     def of(cls, message: forward_report_pb2.ForwardStatus) -> ForwardStatus:
@@ -91,6 +92,10 @@ class ForwardStatus(Struct, frozen=True):
 
     def message(self) -> forward_report_pb2.ForwardStatus:
         return forward_report_pb2.ForwardStatus(**asdict(self))
+
+    def as_stored(self) -> ForwardStatus:
+        """Return the part that the state keeps. The count of what was not sent is in the position."""
+        return replace(self, not_sent_count=0)
 
     def shifted(self, offset_ns: int) -> ForwardStatus:
         """Return the status with its times on a clock that is `offset_ns` ahead."""

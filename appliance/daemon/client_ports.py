@@ -55,7 +55,7 @@ def make_local_server(
         assert lifecycle.parts is not None
         assert backups is not None
         services.append(BackupService(node, backups))
-        services.append(AutoForwardService(node))
+        services.append(AutoForwardService(node, ask_peers))
         services.append(address_service(config, node))
         dashboard = partial(find_dashboard, lifecycle.serving, node, lifecycle.parts.name_clash)
         services.append(logins.LoginService(Logins(node, node.cluster_clock), dashboard))

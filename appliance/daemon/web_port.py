@@ -66,6 +66,7 @@ def make_observing(core: NodeCore, node: Node, links: PeerLinks, process_info: P
         core.cluster_clock,
         SideLinks(core, links),
         node.pace.past,
+        node.forward_reports.for_peers,
     )
 
 

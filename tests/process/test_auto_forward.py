@@ -6,6 +6,7 @@ import json
 import os
 import signal
 from collections.abc import Iterator
+from operator import itemgetter
 from pathlib import Path
 
 import pytest
@@ -31,7 +32,7 @@ def auto_forward(node: Node, *words: str, token: str = "", status: int = 0) -> s
 
 
 def shown(node: Node) -> dict:
-    return json.loads(auto_forward(node, "-o", "jsonl"))
+    return json.loads(auto_forward(node, "-o", "jsonl").splitlines()[0])
 
 
 def forwarding_pids(node: Node) -> list[int]:
@@ -79,6 +80,25 @@ def test_every_reading_arrives_though_the_process_and_the_leader_are_killed(
     assert "hush" not in "".join(node.log for node in cluster)
     auto_forward(cluster.leader(), "off")
     wait_for("the process to end", lambda: not forwarding_pids(cluster.leader()))
+
+
+def test_a_follower_shows_the_present_state_or_says_that_it_does_not_know(
+    cluster: Cluster, receiver: LineReceiver
+) -> None:
+    leader, (follower, other) = cluster.leader(), cluster.followers()
+    receiver.headers["X-Influxdb-Build"] = "OSS"
+    write(leader, "hall", "temperature", [1.0, float("nan")], [1, 2])
+    auto_forward(follower, "on", receiver.url, "--interval", "1s")
+    # No node stores this count.
+    wait_for(
+        "the present state", lambda: itemgetter("state", "not_sent")(shown(follower)) == ("up to date", 1)
+    )
+    receiver.answer = lambda _: (401, "")
+    write(leader, "hall", "temperature", [2.0], [3])
+    wait_for("the refusal", lambda: shown(follower)["state"] == "failing")
+    other.kill()
+    leader.kill()
+    assert shown(follower)["state"] == "unknown"
 
 
 def test_it_moves_over_from_forward_takes_a_new_token_and_repeats_only_on_request(

@@ -15,10 +15,12 @@ from appliance.alarms.notify.sender import are_on_one_machine
 from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
+from appliance.api.services.cluster import AskPeers, peers_wait_s
 from appliance.errors import InvalidArgument
 from appliance.forwarding import KEY_PREFIX, ForwardStatus, failure_text
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
+from appliance.node.status.forwarding import statuses_in
 from appliance.state.settings.forwarding import StoredReceiver, delete_receiver, set_receiver
 from raftberry.v1 import auto_forward_pb2, forward_report_pb2, reading_pb2
 
@@ -26,22 +28,37 @@ from raftberry.v1 import auto_forward_pb2, forward_report_pb2, reading_pb2
 class AutoForwardService(Service):
     descriptor = auto_forward_pb2.DESCRIPTOR.services_by_name["AutoForwardService"]
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, ask_peers: AskPeers | None = None) -> None:
         self._node = node
+        self._ask_peers = ask_peers
 
     async def GetAutoForward(
         self, request: auto_forward_pb2.GetAutoForwardRequest, context: Context
     ) -> auto_forward_pb2.GetAutoForwardResponse:
         node = self._node
         await node.read_barrier(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        present = await self._present_statuses(context)
         receivers = node.state.settings.forwarding.receivers
         return auto_forward_pb2.GetAutoForwardResponse(
             receivers=[
-                _receiver_message(receivers[name], node.forward_reports.find(name))
+                _receiver_message(receivers[name], present.get(name), node.forward_reports.find(name))
                 for name in sorted(receivers)
             ],
             allows_loopback=are_on_one_machine(node.configuration.members),
         )
+
+    async def _present_statuses(self, context: Context) -> dict[str, ForwardStatus]:
+        """Return the reports of the leader's forwarding process, or none if the leader does not answer."""
+        node = self._node
+        if (
+            node.forward_reports.live
+            or self._ask_peers is None
+            or not node.state.settings.forwarding.receivers
+        ):
+            return node.forward_reports.live
+        leader = node.status().leader
+        answers = await self._ask_peers({leader} - {"", node.name}, peers_wait_s(context))
+        return statuses_in(answers.get(leader, {}))
 
     async def StartAutoForward(
         self, request: auto_forward_pb2.StartAutoForwardRequest, context: Context
@@ -136,8 +153,10 @@ def _checked_receiver(request: auto_forward_pb2.StartAutoForwardRequest) -> Stor
 
 
 def _receiver_message(
-    receiver: StoredReceiver, status: ForwardStatus | None
+    receiver: StoredReceiver, present: ForwardStatus | None, stored: ForwardStatus | None
 ) -> auto_forward_pb2.ForwardReceiver:
+    status = present or stored
+    stale = None if present else stored
     return auto_forward_pb2.ForwardReceiver(
         name=receiver.name,
         address=receiver.address,
@@ -151,4 +170,10 @@ def _receiver_message(
         has_ca=bool(receiver.ca),
         status=status.message() if status else None,
         last_error=failure_text(status) if status else "",
+        is_stale=stale is not None,
+        stale_unix_nano=max(
+            stale.last_success_unix_nano, stale.failed_unix_nano, stale.waiting_since_unix_nano
+        )
+        if stale
+        else 0,
     )

@@ -23,7 +23,7 @@ from appliance.forwarding import Cause
 from appliance.limits import FORWARD_SETTING_BYTES_MAX
 from appliance.rpc.methods import GET_AUTO_FORWARD, START_AUTO_FORWARD, STOP_AUTO_FORWARD
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.times.text import Instant
+from appliance.times.text import Instant, format_local_time
 from appliance.tools.auto_forward.process import run_process
 from appliance.tools.auto_forward.settings import connector_of, settings_of
 from appliance.tools.forward.forwarder import Settings
@@ -38,7 +38,7 @@ from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = (
     *("name", "receiver", "state", "last_success", "waiting", "waiting_since", "refused", "lost"),
-    *("last_error", "last_error_time"),
+    *("last_error", "last_error_time", "not_sent"),
 )
 
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
@@ -57,6 +57,10 @@ def auto_forward(connection: Connection, output: str) -> None:
         return
     receivers = connection.call(GET_AUTO_FORWARD, auto_forward_pb2.GetAutoForwardRequest()).receivers
     emit(map(_row, receivers), COLUMNS, output)
+    for stale in (receiver for receiver in receivers if receiver.is_stale):
+        known = _instant(stale.stale_unix_nano)
+        age = f", whose last event is of {format_local_time(known, None)}" if known else ""
+        note(f"the leader has not told the present state of {stale.name}: this is the last stored one{age}")
     if not receivers:
         note(
             "to have the cluster send its readings to another database, type `sudo raftberry auto-forward on URL`"
@@ -68,6 +72,8 @@ def _row(receiver: auto_forward_pb2.ForwardReceiver) -> Row:
     state = "failing" if status.is_failing else "sending" if status.waiting_count else "up to date"
     if status.refused_series_count and not status.is_failing:
         state = "series refused"
+    if receiver.is_stale:
+        state = "unknown"
     return {
         "name": receiver.name,
         "receiver": receiver.address,
@@ -79,6 +85,7 @@ def _row(receiver: auto_forward_pb2.ForwardReceiver) -> Row:
         "lost": status.lost_count,
         "last_error": receiver.last_error or None,
         "last_error_time": _instant(status.failed_unix_nano),
+        "not_sent": status.not_sent_count,
     }
 
 

@@ -44,7 +44,7 @@ _READING_OPTIONS: Final = (
         "--metric",
         default="*",
         show_default=True,
-        help="Metric, or a glob. Roll-ups are sent only if it has an @.",
+        help="Metric, or a glob. Without an @, roll-ups go only for dropped readings.",
     ),
     click.option(
         "--tag",
@@ -57,7 +57,7 @@ _READING_OPTIONS: Final = (
     click.option(
         "--as-written",
         is_flag=True,
-        help="Send each series with its original measurement, tags, field and type. Send text too.",
+        help="Send each series with its original measurement, tags, field and type.",
     ),
     click.option("--from", "start_ns", type=TimeType(), help="Send the readings from this time on again."),
     click.option(

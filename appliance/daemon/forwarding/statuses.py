@@ -131,7 +131,7 @@ class StatusKeeper:
     def _is_due(self, name: str) -> bool:
         live = self._reports.live.get(name)
         stored = self._node.state.settings.forwarding.statuses.get(name)
-        if live is None or live == stored:
+        if live is None or live.as_stored() == stored:
             return False
         is_news = stored is None or _kind(live) != _kind(stored)
         delay_s = self._news_delays_s.get(name, NEWS_AFTER_S) if is_news else FIGURES_AFTER_S

@@ -1,6 +1,6 @@
 """What a node knows of forwarding, and the problems that follow from it.
 
-The leader has the reports of its forwarding process, and the other nodes have what it stored of them. A `forward` that
+The leader has the reports of its forwarding process, and the other nodes ask it for them. A `forward` that
 runs by hand reports to the node that it reads from. That report counts while its call is open, so a command that has
 ended or was killed raises nothing.
 
@@ -9,9 +9,11 @@ Invariant: no text holds a part of a URL other than scheme, host and port, or a 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
+
+from msgspec import convert
 
 from appliance.errors import Overloaded
 from appliance.forwarding import Cause, ForwardStatus, failure_text, gap_text
@@ -36,6 +38,13 @@ _REFUSALS: Final = [
     for cause in (Cause.REFUSES_LINES, Cause.OTHER_TYPE, Cause.NOT_PERMITTED, Cause.BEYOND_RETENTION)
 ]
 
+_PEER_FIELD: Final = "auto_forward"
+
+
+def statuses_in(peer_answer: Mapping[str, Any]) -> dict[str, ForwardStatus]:
+    """Return what `ForwardReports.for_peers` has added to a peer's answer."""
+    return convert(peer_answer.get(_PEER_FIELD, {}), dict[str, ForwardStatus])
+
 
 class ForwardReports:
     def __init__(self, node: NodeParts) -> None:
@@ -54,6 +63,10 @@ class ForwardReports:
     def find(self, name: str) -> ForwardStatus | None:
         """Return the newest status that this node has of a receiver of `auto-forward`, or None before its first."""
         return self.live.get(name) or self._node.state.settings.forwarding.statuses.get(name)
+
+    def for_peers(self) -> dict[str, dict[str, ForwardStatus]]:
+        """Return the present statuses as a field of this node's answer to a peer."""
+        return {_PEER_FIELD: self.live} if self.live else {}
 
     def status_of(self, name: str) -> ForwardStatus:
         return self.find(name) or ForwardStatus()

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from msgspec import UNSET, DecodeError, Struct, UnsetType, json
+from msgspec import UNSET, DecodeError, Struct, UnsetType, json, to_builtins
 from msgspec.structs import replace
 
 from appliance.consensus import ConsensusEvent, EventLog
@@ -181,7 +181,7 @@ class Observing:
     """The exchange of observations.
 
     `describe` returns this node's status. `links` is None while this node has no peers. For `past`,
-    see Pace.past().
+    see Pace.past(). `private` returns further fields for a peer's inquiry, which no page gets.
     """
 
     def __init__(
@@ -192,6 +192,7 @@ class Observing:
         clock: Clock,
         links: ObservingLinks | None = None,
         past: Callable[[], Sequence[tuple[int, float, int]]] = list,
+        private: Callable[[], Mapping[str, object]] = dict,
     ) -> None:
         self._name = name
         self._describe = describe
@@ -199,6 +200,7 @@ class Observing:
         self._clock = clock
         self._links = links
         self._past = past
+        self._private = private
         self._observers: set[Observer] = set()
         self._observed_since_ns = 0
         self._statuses: dict[str, tuple[int, ObservedStatus]] = {}
@@ -349,7 +351,7 @@ class Observing:
         if self._inquiring_peers:
             inquiring = self._inquiring_peers
             self._inquiring_peers = set()
-            self._send(self._observation((), self._describe()), inquiring)
+            self._send(self._observation((), self._describe()), inquiring, self._private())
 
     def _judged(self, observation: Observation) -> Observation:
         """Add what the peers know to this node's states of the members, for its pages.
@@ -373,7 +375,12 @@ class Observing:
         for observer in self._observers:
             observer.put(observation)
 
-    def _send(self, observation: Observation, members: Iterable[MemberId]) -> None:
+    def _send(
+        self,
+        observation: Observation,
+        members: Iterable[MemberId],
+        private: Mapping[str, object] | None = None,
+    ) -> None:
         if self._links is None or not (members := list(members)):
             return
         frame = self._links.frame()
@@ -381,7 +388,9 @@ class Observing:
         body.sent_unix_nano = int(observation.sent_ms * MILLISECOND_NS)
         body.missed_count = observation.missed_count
         if observation.status is not None:
-            body.status = json.encode(observation.status)
+            body.status = json.encode(
+                {**to_builtins(observation.status), **private} if private else observation.status
+            )
         if observation.events:
             body.events = json.encode(observation.events)
         for member in members:

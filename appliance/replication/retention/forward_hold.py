@@ -55,11 +55,7 @@ class ForwardHold:
         """Return the time, at most `before`, before which a policy may drop the readings of a series."""
         receivers = self._node.state.settings.forwarding.receivers.values()
         needed_ns = min(
-            (
-                self._needed_from(receiver, series)
-                for receiver in receivers
-                if receiver.gets(*series.names, is_text=series.is_text)
-            ),
+            (self._needed_from(receiver, series) for receiver in receivers if receiver.gets(*series.names)),
             default=TIME_MAX,
         )
         if needed_ns >= before or self._is_space_short():

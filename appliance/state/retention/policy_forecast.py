@@ -116,7 +116,7 @@ class PolicyForecast:
             if not self.losing_series_count or series.first_time < self.oldest_lost_unix_nano:
                 self.oldest_lost_unix_nano = series.first_time
             self.losing_series_count += 1
-            if any(receiver.gets(*series.names, is_text=series.is_text) for receiver in self._receivers):
+            if any(receiver.gets(*series.names) for receiver in self._receivers):
                 self.forwarded_count += 1
             self.losing[self._now_ns - keep_ns].add(series.names)
             source, width = self.policies.rolled_from(series.metric)

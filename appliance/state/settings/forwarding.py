@@ -92,9 +92,9 @@ class StoredReceiver(Struct, frozen=True):
         parts = urlsplit(self.url)
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
-    def gets(self, sensor: str, metric: str, *, is_text: bool) -> bool:
-        """Return whether the readings of a series are sent to this receiver."""
-        if (is_text and not self.as_written) or (is_roll_up(metric) and "@" not in self.metric):
+    def gets(self, sensor: str, metric: str) -> bool:
+        """Return whether the readings of a series are all sent to this receiver."""
+        if is_roll_up(metric) and "@" not in self.metric:
             return False
         return bool(matcher(self.sensor)(sensor) and matcher(self.metric)(metric))
 
@@ -205,7 +205,7 @@ class ForwardingTable:
         receiver = self.receivers.get(progress.name)
         if receiver is None or receiver.position_id != progress.position_id or progress.term != entry.term:
             raise ConditionFailed("the leader or the receiver has changed: the progress was not stored")
-        status = ForwardStatus.of(progress.status) if progress.HasField("status") else None
+        status = ForwardStatus.of(progress.status).as_stored() if progress.HasField("status") else None
         if progress.HasField("change"):
             self._change_position(progress.position_id, progress.change, entry.index)
         if status is not None:

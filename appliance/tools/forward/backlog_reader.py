@@ -17,6 +17,7 @@ from os.path import commonprefix
 from typing import Final
 
 from appliance import errors
+from appliance.names.globs import matcher
 from appliance.tools.forward.backlog import Backlog, SeriesKey, Span
 from appliance.tools.forward.source import Source, key_of, sliced
 from raftberry.v1 import reading_pb2
@@ -46,6 +47,9 @@ LARGE_TURN_S: Final = 60.0
 
 _PREFIX_GLOB: Final = re.compile(r"[^*?\[]*\*")
 
+OnLoss = Callable[[SeriesKey, int, int], None]
+"""Takes a series, and the first time and the number of its readings that left the store while they waited."""
+
 
 class BacklogReader:
     """Takes spans out of a backlog, and returns their readings."""
@@ -56,10 +60,9 @@ class BacklogReader:
         backlog: Backlog,
         *,
         is_ready: Callable[[SeriesKey], bool],
-        on_loss: Callable[[SeriesKey, int], None],
+        on_loss: OnLoss,
         monotonic: Callable[[], float],
     ) -> None:
-        """Begin to read. `on_loss` gets the number of a series' readings that left the store while they waited."""
         self._source = source
         self._backlog = backlog
         self._is_ready = is_ready
@@ -140,6 +143,9 @@ class BacklogReader:
         if len(keys) > GROUP_SERIES_MAX:
             return None
         metrics = _narrowed(selection.metric, [key[1] for key in keys]) or selection.metric
+        # The roll-ups of a selected metric need not match the selection.
+        if not all(matcher(metrics)(key[1]) for key in keys):
+            return None
         if sensor == last_sensor:
             return sensor, metrics
         sensors = _narrowed(selection.sensor, [sensor, last_sensor])
@@ -194,7 +200,7 @@ class BacklogReader:
             # Retention may have overtaken a slow query.
             stored = self._source.stored_span(key)
             if stored is None or stored.first > began.first:
-                self._on_loss(key, span.size - count)
+                self._on_loss(key, span.first, span.size - count)
 
     def _take(self, readings: reading_pb2.Readings, start: int, end: int) -> Iterator[reading_pb2.Readings]:
         """Yield a part of a message in pieces that fit the caller's limit, and shorten the taken span by each."""
@@ -223,7 +229,7 @@ class BacklogReader:
             present = Span(first, span.last, self._source.count(key, first, span.last))
         missing = span.size - (present.size if present else 0)
         if missing > 0 and (stored is None or stored.first > span.first):
-            self._on_loss(key, missing)
+            self._on_loss(key, span.first, missing)
         return present
 
     def _put_back(self) -> None:

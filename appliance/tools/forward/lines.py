@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from functools import cache, lru_cache
 from itertools import compress
 from typing import Final
 
+from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tools.calls.texts import numbers_of
 from raftberry.v1 import reading_pb2
 
@@ -37,42 +39,90 @@ class Dialect(Enum):
     """It stays as it is."""
 
 
+class Unfit(Enum):
+    """The readings that a receiver cannot hold."""
+
+    NOT_FINITE = "NaN or infinite"
+    TEXT = "text, which VictoriaMetrics would make a number"
+    SAME_MILLISECOND = "a second value for one millisecond, of which VictoriaMetrics keeps one"
+
+
 class DialectUnknown(Exception):
     """The receiver has not answered yet."""
 
 
 class LineFormat:
-    """Writes readings as lines, with fixed additional tags. Counts the readings that are not finite."""
+    """Writes readings as lines, with fixed additional tags. Counts those that the receiver cannot hold."""
 
-    with_text = False
-    """Whether `lines` takes readings of text."""
+    is_as_written = False
 
     def __init__(self, tags: Mapping[str, str], find_dialect: Callable[[], Dialect]) -> None:
         """`tags` are added to every line.
 
-        `find_dialect` is called lazily, at the first backslash in a name or first text. It may raise DialectUnknown.
+        `find_dialect` may raise DialectUnknown.
         """
         self._tags = sorted(tags.items())
         self._dialect = cache(find_dialect)
         self._prefix = lru_cache(PREFIX_CACHE_SIZE)(self._series_prefix)
-        self.left_out = 0
-        self.text_left_out = 0
+        self.left_out: Counter[Unfit] = Counter()
+        self._newest: dict[tuple[str, str], tuple[int, float]] = {}
+        """The time and the value of the last reading of each series that went to VictoriaMetrics."""
 
     def lines(self, readings: reading_pb2.Readings) -> list[str]:
-        """Format a series' readings as line protocol, one line each. NaN and infinity are skipped and counted.
-
-        All numbers are written as floats, because InfluxDB rejects a measurement whose numbers are integers for some
-        sensors only.
-        """
-        prefix = self._prefix(readings.sensor, readings.metric)
+        """Format a series' readings as line protocol. Those that the receiver cannot hold are counted instead."""
+        if readings.text_value:
+            if self._dialect() is Dialect.VICTORIAMETRICS:
+                self.left_out[Unfit.TEXT] += len(readings.text_value)
+                return []
+            pairs = list(zip(map(_quoted, readings.text_value), readings.time_unix_nano, strict=True))
+            return [
+                f"{prefix}{text} {time}\n" for prefix in self._text_prefixes(readings) for text, time in pairs
+            ]
         # Protobuf copies a column into a list much faster than it iterates over it.
-        values, times = numbers_of(readings)[:], readings.time_unix_nano[:]
-        pairs = zip(values, times, strict=True)
-        lines = [f"{prefix}{value!r} {time}\n" for value, time in pairs]
+        values: list[float] = [*numbers_of(readings)[:]]
+        times = readings.time_unix_nano[:]
         if not all(map(math.isfinite, values)):
-            lines = list(compress(lines, map(math.isfinite, values)))
-            self.left_out += len(values) - len(lines)
-        return lines
+            is_finite = list(map(math.isfinite, values))
+            self.left_out[Unfit.NOT_FINITE] += is_finite.count(False)
+            values, times = list(compress(values, is_finite)), list(compress(times, is_finite))
+        if times and self._may_share_milliseconds(times):
+            values, times = self._one_per_millisecond((readings.sensor, readings.metric), values, times)
+        return self._number_lines(readings, values, times)
+
+    def _may_share_milliseconds(self, times: list[int]) -> bool:
+        """Return whether the receiver is VictoriaMetrics. It is asked only if these times make that matter."""
+        try:
+            return self._dialect() is Dialect.VICTORIAMETRICS
+        except DialectUnknown:
+            if len({time // MILLISECOND_NS for time in times}) < len(times):
+                raise
+            return False
+
+    def _one_per_millisecond(
+        self, series: tuple[str, str], values: list[float], times: list[int]
+    ) -> tuple[list[float], list[int]]:
+        """Return the last reading of each millisecond."""
+        kept = {time // MILLISECOND_NS: (time, value) for time, value in zip(times, values, strict=True)}
+        count = len(times) - len(kept)
+        if before := self._newest.get(series):
+            # This one is sent all the same, since the request with the earlier one may have failed.
+            count += kept.get(before[0] // MILLISECOND_NS, before) != before
+        self._newest[series] = kept[max(kept)]
+        if count:
+            self.left_out[Unfit.SAME_MILLISECOND] += count
+        return [value for _, value in kept.values()], [time for time, _ in kept.values()]
+
+    def _number_lines(
+        self, readings: reading_pb2.Readings, values: list[float], times: list[int]
+    ) -> list[str]:
+        """Write floats only: InfluxDB rejects a measurement whose numbers are integers for some sensors only."""
+        prefix = self._prefix(readings.sensor, readings.metric)
+        return [f"{prefix}{value!r} {time}\n" for value, time in zip(values, times, strict=True)]
+
+    def _text_prefixes(self, readings: reading_pb2.Readings) -> list[str]:
+        # A field of InfluxDB has one type. Text in `value` would make it reject the numbers of the whole measurement.
+        field = "value" if self._dialect() is Dialect.RAFTBERRY else "text"
+        return [self._line_prefix(readings.metric, [("sensor", readings.sensor), *self._tags], field)]
 
     def _series_prefix(self, sensor: str, metric: str) -> str:
         return self._line_prefix(metric, [("sensor", sensor), *self._tags], "value")
@@ -99,3 +149,8 @@ class LineFormat:
         if "\\" in text and self._dialect() is Dialect.VICTORIAMETRICS:
             return text.replace("\\", "\\\\")
         return text
+
+
+def _quoted(text: str) -> str:
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from itertools import islice
 from typing import Final
@@ -11,6 +12,7 @@ from msgspec.structs import asdict
 from appliance.forwarding import NAMED_SERIES_MAX, SECRET_ADVICE, Cause, ForwardStatus, gap_text
 from appliance.tools.forward.backlog import SeriesKey
 from appliance.tools.forward.delivery import Outcome, Skipped
+from appliance.tools.forward.lines import Unfit
 from appliance.tools.forward.pacing import RefusedSeries
 from appliance.tools.forward.position import Totals
 from appliance.tools.forward.receiver import Failure, Rejection
@@ -66,6 +68,7 @@ class Reporter:
         self._series_changes = _RateLimit()
         self._losses = _RateLimit()
         self._lost_count = 0
+        self._left_out: Counter[Unfit] = Counter()
 
     def reason(self, rejection: Rejection) -> str:
         return str(rejection if self._quotes_receiver else rejection.failure)
@@ -113,6 +116,19 @@ class Reporter:
             text = f"dropped or deleted before they were sent: {counted(count, spec=',')} of {_name(key)}"
             self.say(text if count == self._lost_count else f"{text}, and {self._lost_count:,} in all")
 
+    def left_out(self, by_series: Mapping[SeriesKey, Counter[Unfit]]) -> None:
+        for key, counts in by_series.items():
+            for unfit in counts.keys() - self._left_out.keys():
+                self.say(f"a reading is not sent if it is {unfit.value}: first in {_name(key)}")
+            self._left_out.update(counts)
+            self.totals.not_sent_count += counts.total()
+
+    def caught_up(self, *, has_refused_series: bool) -> None:
+        others = " but those of refused series" if has_refused_series else ""
+        missing = self._left_out.total() + self.refused_count
+        rest = f", except {missing:,} that the receiver cannot hold or has refused" if missing else ""
+        self.say(f"all stored readings{others} were sent, {self.sent_count:,} in this run{rest}")
+
     def bridged_gap(self, doubtful_count: int) -> None:
         if doubtful_count:
             self.totals.doubtful_series_count = doubtful_count
@@ -120,6 +136,8 @@ class Reporter:
             self.say(gap_text(doubtful_count))
 
     def summarise(self) -> None:
+        for unfit, count in self._left_out.items():
+            self.say(f"readings not sent for being {unfit.value}: {count:,}")
         if self._refusals.count:
             self.say(f"readings that the receiver refused for good: at least {self.refused_count:,}")
         if self._lost_count:

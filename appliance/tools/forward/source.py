@@ -7,7 +7,9 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from appliance.names.roll_ups import is_roll_up
+from appliance.errors import PermissionDenied
+from appliance.names.globs import matcher
+from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.rpc.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.calls.texts import numbers_of
@@ -25,7 +27,7 @@ class Selection(Struct, frozen=True):
     metric: str = "*"
 
     def has(self, metric: str) -> bool:
-        """Return whether a metric that matches the glob is forwarded. Roll-ups are only if the glob has an @."""
+        """Return whether a metric that matches the glob is forwarded whole. Roll-ups are only if the glob has an @."""
         return "@" in self.metric or not is_roll_up(metric)
 
 
@@ -40,10 +42,9 @@ class Listing(NamedTuple):
 class Source:
     """The stored readings of a selection, without their corrections."""
 
-    def __init__(self, connection: Connection, selection: Selection, *, with_text: bool) -> None:
+    def __init__(self, connection: Connection, selection: Selection) -> None:
         self._connection = connection
         self.selection = selection
-        self.with_text = with_text
 
     def listing(self) -> Listing:
         status = self._connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
@@ -59,6 +60,22 @@ class Source:
                     sensor, metric = (names.setdefault(name, name) for name in (one.sensor, one.metric))
                     series[sensor, metric, one.text] = _span_of(one)
         return Listing(status.cluster_id, index, series)
+
+    def roll_ups(self) -> dict[SeriesKey, Span]:
+        """Return the span of each roll-up of the selected series, unless the selection names roll-ups itself."""
+        if "@" in self.selection.metric:
+            return {}
+        is_selected = matcher(self.selection.metric)
+        try:
+            return {
+                (one.sensor, one.metric, False): _span_of(one)
+                for response in self._list(self.selection.sensor, f"{self.selection.metric}@*")
+                for one in response.series
+                if one.reading_count and is_roll_up(one.metric) and is_selected(rolled_from(one.metric)[0])
+            }
+        except PermissionDenied:
+            # A token for single metrics does not cover their roll-ups.
+            return {}
 
     def stored_span(self, key: SeriesKey) -> Span | None:
         """Return the span of all readings of one series, or None if it has none."""
@@ -100,7 +117,7 @@ class Source:
         ]
 
     def _list(self, sensor: str, metric: str) -> Iterator[reading_pb2.ListSeriesResponse]:
-        request = reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric, include_text=self.with_text)
+        request = reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric, include_text=True)
         return self._connection.stream(LIST_SERIES, request)
 
 

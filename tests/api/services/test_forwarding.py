@@ -119,6 +119,7 @@ async def test_the_leader_alone_raises_a_stored_stall_and_every_node_shows_the_s
             12_000,
             "it answers with an error (status 401)",
         )
+        assert (shown.is_stale, shown.stale_unix_nano) == (True, NOW_NS - DAY_NS)
         await api.call(STOP_AUTO_FORWARD)
         assert not problems(leader)
 

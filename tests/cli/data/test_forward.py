@@ -6,6 +6,7 @@ import json
 import math
 import socket
 from collections.abc import Iterator
+from itertools import product
 from time import time_ns
 
 import pytest
@@ -215,7 +216,7 @@ def test_a_position_without_a_destination_goes_to_the_first_that_asks(node, raft
 
 @pytest.mark.parametrize("status", [400, 422])
 def test_a_partial_write_is_reported_and_passed(node, raftberry: Raftberry, receiver, status):
-    write(node, "kitchen", "temperature", THEN, THEN + 1)
+    write(node, "kitchen", "temperature", THEN, THEN + HOUR_NS)
     receiver.answer = lambda lines: (status, "partial write: points beyond retention policy dropped=1")
     result = raftberry("forward", receiver.url, "--once")
     assert (result.status, len(receiver.bodies)) == (0, 1)
@@ -300,6 +301,48 @@ def test_roll_ups_are_sent_only_if_they_are_named(node, raftberry: Raftberry, re
     receiver.lines.clear()
     raftberry("forward", receiver.url, "--once", "--metric", "*@*", "--name", "roll-ups")
     assert list(receiver.lines) == [line("kitchen", "temperature@1h.mean", THEN)]
+
+
+@pytest.mark.parametrize("metric", ["*", "temperature"])
+def test_roll_ups_are_sent_for_the_time_before_the_stored_readings(
+    node, raftberry: Raftberry, receiver, metric
+):
+    hours = [THEN + number * HOUR_NS for number in range(4)]
+    write(node, "kitchen", "temperature", *hours[2:])
+    metrics = ("temperature@1h.mean", "temperature@1h.max")
+    for sensor, roll_up in product(("kitchen", "gone"), metrics):
+        write(node, sensor, roll_up, *hours)
+    assert raftberry("forward", receiver.url, "--once", "--metric", metric).status == 0
+    assert set(receiver.lines) == {
+        *(line("kitchen", "temperature", time) for time in hours[2:]),
+        *(line("kitchen", roll_up, time) for roll_up in metrics for time in hours[:2]),
+        *(line("gone", roll_up, time) for roll_up in metrics for time in hours),
+    }
+
+
+def test_a_position_that_left_text_out_sends_that_once(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
+    node.store("door", "by", {THEN: "Anna"})
+    words = ("forward", receiver.url, "--once", "--name", "f")
+    raftberry(*words)
+    head = json.loads(node.node.state.key("forward/f").value)
+    del head["parts"]["has_text"]
+    node.commit(put("forward/f", json.dumps(head).encode()))
+    receiver.lines.clear()
+    assert [raftberry(*words).status for _ in range(2)] == [0, 0]
+    assert receiver.lines == {f'by,sensor=door text="Anna" {THEN}': 1}
+
+
+def test_what_victoriametrics_cannot_hold_is_counted_once(node, raftberry: Raftberry, receiver):
+    write(node, "fan", "vibration", *range(THEN, THEN + 2 * 10**6, 10**5))
+    node.store("door", "by", {THEN: "Anna"})
+    receiver.headers = {"X-Server-Hostname": "big"}
+    statuses = iter([204, 429])
+    receiver.answer = lambda _: (next(statuses, 204), "")
+    said = raftberry("forward", receiver.url, "--once").err
+    assert "2 in this run, except 19 that the receiver cannot hold" in said
+    assert "of which VictoriaMetrics keeps one: 18" in said
+    assert len(receiver.lines) == 2
 
 
 def test_tags_and_a_token_go_along_and_no_secret_is_on_the_command_line(
@@ -393,7 +436,7 @@ def test_as_written_has_its_own_position_and_looks_up_new_series(node, raftberry
     node.store("pi", "cpu.used", {THEN: float(THEN % 97)}, origin("used", FieldType.INTEGER))
     node.store("pi", "cpu.note", {THEN: "warm"}, origin("note", FieldType.STRING))
     raftberry("forward", receiver.url, "--once")
-    assert receiver.lines == {line("pi", "cpu.used", THEN): 1}
+    assert receiver.lines == {line("pi", "cpu.used", THEN): 1, f'cpu.note,sensor=pi text="warm" {THEN}': 1}
 
     receiver.lines.clear()
     assert raftberry("forward", receiver.url, "--once", "--as-written").status == 0
@@ -485,7 +528,7 @@ def test_texts_are_counted_and_read_apart_from_the_numbers_of_their_name(node):
     node.store("door", "state", {1: 1.0, 2: 2.0, 3: 3.0})
     node.store("door", "state", {2: "open", 9: "shut"})
     with Connection([node.address]) as connection:
-        source = Source(connection, Selection(), with_text=True)
+        source = Source(connection, Selection())
         numbers, texts = ("door", "state", False), ("door", "state", True)
         assert source.listing().series == {numbers: (1, 3, 3), texts: (2, 9, 2)}
         assert (source.count(numbers, 2, 9), source.count(texts, 3, 9)) == (2, 1)

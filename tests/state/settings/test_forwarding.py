@@ -181,9 +181,8 @@ def test_a_receiver_shows_no_secret() -> None:
     assert (CENTRE.address, repr(CENTRE)) == ("https://big.example:8086", "StoredReceiver('centre')")
 
 
-def test_a_receiver_gets_text_only_as_written_and_roll_ups_only_by_name() -> None:
-    assert CENTRE.gets("a", "t", is_text=False)
-    assert not CENTRE.gets("a", "t", is_text=True)
-    assert not CENTRE.gets("a", "t@1h.mean", is_text=False)
-    chosen = replace(CENTRE, sensor="a*", metric="*@*", as_written=True)
-    assert [chosen.gets(sensor, "t@1h.mean", is_text=True) for sensor in "ab"] == [True, False]
+def test_a_receiver_gets_whole_roll_ups_only_by_name() -> None:
+    assert CENTRE.gets("a", "t")
+    assert not CENTRE.gets("a", "t@1h.mean")
+    chosen = replace(CENTRE, sensor="a*", metric="*@*")
+    assert [chosen.gets(sensor, "t@1h.mean") for sensor in "ab"] == [True, False]

@@ -67,8 +67,11 @@ class ModelCluster:
 
     def listing(self):
         self.fault()
-        spans = {key: self._span_of(key) for key in self.series if self.series[key]}
+        spans = {key: self._span_of(key) for key in self.series if self.series[key] and "@" not in key[1]}
         return Listing(self.cluster_id, len(self.log), spans)
+
+    def roll_ups(self):
+        return {key: self._span_of(key) for key in self.series if self.series[key] and "@" in key[1]}
 
     def stored_span(self, key):
         self.query_count += 1

@@ -168,6 +168,19 @@ def test_readings_that_retention_drops_while_they_wait_are_counted(dropped):
     assert f"dropped or deleted before they were sent: {dropped} readings of pump/bar" in world.said
 
 
+def test_roll_ups_go_in_place_of_just_the_readings_that_were_dropped_unsent():
+    world = started()
+    minutes, minute = ("pump", "bar@1m.mean", False), 60 * SECOND
+    world.receiver.is_down = True
+    began = world.time_ns() // minute * minute
+    write_for(world, 300)
+    world.cluster.write({minutes: dict.fromkeys(range(began - 5 * minute, began + 5 * minute, minute), 1.0)})
+    world.cluster.drop(PUMP, began + 150 * SECOND)
+    world.receiver.is_down = False
+    world.run(300)
+    assert list(world.receiver.series()[minutes]) == [began, began + minute, began + 2 * minute]
+
+
 def test_a_refused_series_is_tried_ever_more_rarely_and_loses_nothing():
     world = started()
     world.receiver.refuses = lambda line: line.startswith("state")

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
-from appliance.tools.forward.lines import Dialect, LineFormat
+from appliance.tools.forward.lines import Dialect, LineFormat, Unfit
 from raftberry.v1 import reading_pb2
 
 NAMES = st.text(
@@ -43,7 +43,7 @@ def test_values_that_influxdb_does_not_know_are_left_out_and_counted():
     assert line_format.lines(readings("s", "m", math.nan, 1.0, math.inf)) == [
         f"m,sensor=s value=1.0 {THEN + 1}\n"
     ]
-    assert line_format.left_out == 2
+    assert line_format.left_out == {Unfit.NOT_FINITE: 2}
 
 
 def test_tags_follow_the_sensor_and_are_escaped():

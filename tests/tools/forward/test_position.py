@@ -48,6 +48,7 @@ def test_a_position_keeps_its_stored_form():
     head = json.loads(keys.pop("forward/big"))
     assert head.pop("parts") | {"totals": {}} == {
         "version": 1, "after_index": head["after_index"], "backlog": [], "fallback": [], "census": [name], "totals": {},
+        "has_text": True,
     }  # fmt: skip
     assert (head.pop("cluster_id"), list(head)) == ("c1", ["after_index"])
     assert keys == {

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.names.buckets import prefixed
 from appliance.names.origins import FieldType, Origin
-from appliance.tools.forward.lines import Dialect, LineFormat
+from appliance.tools.forward.lines import Dialect, LineFormat, Unfit
 from appliance.tools.forward.written_lines import WrittenLineFormat
 from raftberry.v1 import reading_pb2
 
@@ -67,10 +67,10 @@ def test_text_without_an_origin_does_not_take_the_field_of_numbers_in_influxdb()
     assert written(dialect=Dialect.RAFTBERRY)[0].lines(one(text_value="on")) == ['m,sensor=pi value="on" 7\n']
 
 
-def test_victoriametrics_gets_no_text_and_the_user_is_told_once():
-    lines, said = written(origin(FieldType.STRING), dialect=Dialect.VICTORIAMETRICS)
+def test_victoriametrics_gets_no_text():
+    lines, _ = written(origin(FieldType.STRING), dialect=Dialect.VICTORIAMETRICS)
     assert lines.lines(one(text_value="5")) + lines.lines(one(text_value="6")) == []
-    assert (lines.text_left_out, len(said)) == (2, 1)
+    assert lines.left_out == {Unfit.TEXT: 2}
 
 
 def test_each_origin_gets_a_line_and_a_field_of_two_types_one():
@@ -87,7 +87,7 @@ def test_a_written_tag_is_not_replaced():
 
 def test_nan_is_counted_and_left_out():
     lines, _ = written(origin(FieldType.INTEGER))
-    assert (lines.lines(one(value=math.nan)), lines.left_out) == ([], 1)
+    assert (lines.lines(one(value=math.nan)), lines.left_out.total()) == ([], 1)
 
 
 @pytest.mark.parametrize("host", ["pi", "p" * 199])

@@ -40,25 +40,30 @@ export const failingNames = (receivers) =>
   receivers.filter((receiver) => stateOf(receiver)[1] === "bad").map(({ name }) => name);
 
 /** Return the words and the look of a receiver's pill. @param {Proto.ForwardReceiver} receiver */
-function stateOf({ status }) {
+function stateOf({ status, is_stale }) {
   if (!status) return ["starting", "warn"];
+  if (is_stale) return ["unknown", "warn"];
   if (status.is_failing) return ["failing", "bad"];
   if (Number(status.refused_series_count)) return ["series refused", "warn"];
   return [Number(status.waiting_count) ? "sending" : "up to date", "good"];
 }
 
 /** @param {Proto.ForwardReceiver} receiver */
-function factsOf({ status, last_error }) {
+function factsOf({ status, last_error, is_stale, stale_unix_nano }) {
   if (!status) return [];
   const success_ms = millisecondsOf(status.last_success_unix_nano);
   const waiting = Number(status.waiting_count);
   const refused = Number(status.refused_count);
   const lost = Number(status.lost_count);
+  const not_sent = Number(status.not_sent_count);
+  const stale_ms = millisecondsOf(stale_unix_nano);
   return [
+    is_stale && (stale_ms ? `last known ${ago(stale_ms)}` : "the leader has not answered"),
     status.is_failing && last_error,
     success_ms ? `last success ${ago(success_ms)}` : "no success yet",
     waiting && counted(waiting, "reading waits", "readings wait"),
-    refused && `${counted(refused, "reading")} refused`,
+    refused && `at least ${counted(refused, "reading")} refused`,
     lost && `${counted(lost, "reading")} dropped unsent`,
+    not_sent && `${counted(not_sent, "reading")} not sent`,
   ].filter(Boolean);
 }
