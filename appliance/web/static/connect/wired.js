@@ -62,9 +62,7 @@ export function WiredGuide() {
 function NodeRows({ name, status }) {
   if (status?.wired_sensors.length)
     return status.wired_sensors.map((wired) => html`<${WiredRow} key=${wired.sensor} wired=${wired} node=${name} />`);
-  const why = status?.wired_every_seconds
-    ? "has found no sensor"
-    : "does not look for sensors: wired.every is 0";
+  const why = status?.wired_every_seconds ? "has found no sensor" : "does not look for sensors: wired.every is 0";
   return html`<li class="arrival hint">${name} ${status ? why : "is unreachable"}.</li>`;
 }
 
