@@ -10,8 +10,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from appliance.api import validate
+from appliance.api.slices import result_batches
 from appliance.api.spelled_globs import stored_globs
 from appliance.model import TEXT_TYPE
+from appliance.names.globs import literal_prefix, matcher
 from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
 from appliance.node.span_deletes import spans_to_delete
 from appliance.node.standby import AnyNode
@@ -46,6 +48,26 @@ async def spelled_deletes(node: AnyNode, request: PreviewDeleteRequest) -> list[
     return [(*globs, span_to_delete(request)) for globs in await stored_globs(node, sensor, metric)]
 
 
+async def whole_series_to_delete(node: AnyNode, sensor: str, metric: str) -> list[SeriesInfo]:
+    """Return the series that two globs match, and the roll-ups of all the names that they match."""
+    rolled_from = node.state.retention.policies.rolled_from
+    is_matched = matcher(metric)
+    found: list[SeriesInfo] = []
+    wider = f"{literal_prefix(metric)}*"
+    with await node.reserve_listing(sensor, wider) as reservation:
+        async for group in result_batches(
+            node.state.begin_series(sensor, wider, include_text=True), reservation
+        ):
+            found += [
+                info
+                for info in group
+                if is_matched(info.metric)
+                or (info.value_type is not TEXT_TYPE and is_matched(rolled_from(info.metric)[0]))
+            ]
+            await maybe_yield()
+    return found
+
+
 async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDeleteResponse:
     """Count the roll-up windows that deletes would remove and whose raw readings are gone, and find the oldest.
 
@@ -57,11 +79,16 @@ async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDelet
         list
     )
     async for sensor, metric, span in yielding(dict.fromkeys(deletes)):
-        spans = await spans_to_delete(node, sensor, metric, span or Span(TIME_MIN, TIME_MAX))
-        for info, its_span, is_matched in spans:
+        if span:
+            spans = [(info, own) for info, own, _ in await spans_to_delete(node, sensor, metric, span)]
+        else:
+            spans = [
+                (info, Span(TIME_MIN, TIME_MAX))
+                for info in await whole_series_to_delete(node, sensor, metric)
+            ]
+        for info, its_span in spans:
             source, width = policies.rolled_from(info.metric)
-            # The roll-ups of a whole series stay, unless the globs match them.
-            if width and info.value_type is not TEXT_TYPE and (span or is_matched):
+            if width and info.value_type is not TEXT_TYPE:
                 statistics[info.sensor, source, width, span].append((info, its_span))
     for (_, source, width, _), series in statistics.items():
         # One statistic stands for the window. Those outside ROLL_UP_FIGURES also exist where no reading was.

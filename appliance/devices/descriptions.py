@@ -83,10 +83,13 @@ class Descriptions:
         numbers = find(sensor, metric)
         text = None if numbers and numbers.value_type else find(sensor, metric, is_text=True)
         series = text or numbers
+        unit = numbers.unit if numbers else ""
+        if not unit and not text and (numbers is None or numbers.is_resting):
+            unit = self._state.unit_of_roll_ups(sensor, metric)
         return SeriesFacts(
             sensor,
             metric,
-            unit=numbers.unit if numbers else "" if text else self._state.unit_of_roll_ups(sensor, metric),
+            unit=unit,
             prefix=prefix_in(self._state.settings.separated, sensor),
             origins=series.origins if series else (),
             is_text=text is not None,

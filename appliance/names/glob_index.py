@@ -64,6 +64,10 @@ class GlobIndex(Generic[Value]):
             if one.is_sensor(sensor) and one.is_metric(metric):
                 yield one.globs, self.values[one.globs]
 
+    def with_prefixes_of(self, sensor: str, metric: str) -> Iterator[Value]:
+        """Yield the values whose globs' literal prefixes begin these two texts, in no order."""
+        return (self.values[one.globs] for one in self._candidates(sensor, metric))
+
     def _candidates(self, sensor: str, metric: str) -> Iterator[_Compiled]:
         if self._by_prefix is None:
             self._by_prefix = {}
@@ -74,9 +78,3 @@ class GlobIndex(Generic[Value]):
         for of_sensor, of_metric in self._prefix_lengths:
             if of_sensor <= len(sensor) and of_metric <= len(metric):
                 yield from self._by_prefix.get((sensor[:of_sensor], metric[:of_metric]), ())
-
-
-def glob_precedence(globs: Globs) -> tuple[int, str, str]:
-    """Return the sort key among the globs that match a series. The longest come first."""
-    sensor, metric = globs
-    return -len(sensor + metric), sensor, metric

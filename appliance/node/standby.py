@@ -36,7 +36,7 @@ from appliance.state.membership import Change
 from appliance.state.retention.policies import PolicyTable
 from appliance.storage.store import StoreReader
 from appliance.times.clock import system_clock
-from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.query.window_means import WindowMeans, Windows
 from raftberry.internal.v1 import command_pb2
@@ -133,6 +133,9 @@ class StandbyNode:
         self.refuse()
 
     async def window_means(self, series: Sequence[Names], windows: Windows) -> RunningScan[WindowMeans]:
+        self.refuse()
+
+    async def count_stored(self, keys: Sequence[SeriesKey]) -> list[int]:
         self.refuse()
 
     def open_store(self) -> AbstractAsyncContextManager[StoreReader]:

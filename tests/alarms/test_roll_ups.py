@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.alarms import roll_ups
+from appliance.names.policies import Policy, RollUp
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction, delete_correction
 from appliance.state.retention import complete_windows
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster
 from tests.replication.retention.test_keeper import submit, write

@@ -12,8 +12,9 @@ from grpc import StatusCode
 
 from appliance import errors, limits
 from appliance.api import calls, failures
+from appliance.names.policies import Policy
 from appliance.rpc import CallOver
-from appliance.state.retention.policies import Policy, set_policy
+from appliance.state.retention.policies import set_policy
 from raftberry_grpc.refusals import may_try_elsewhere
 from tests.state.fakes import Cluster
 

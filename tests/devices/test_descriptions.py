@@ -10,9 +10,9 @@ from appliance.devices.description import Description, Kind, Layer
 from appliance.devices.descriptions import TEXTS_READ_EVERY_NS, Descriptions
 from appliance.devices.discovered import discovery_operations, storable
 from appliance.model import MeterKind
-from appliance.state.operations import delete_series, set_series
+from appliance.state.operations import set_series
 from tests.state.descriptions.changes import discover, own, own_device
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, delete_without_roll_ups, write
 from tests.tsdb.index.test_search import Store
 
 SENSOR = "zigbee2mqtt/Hall"
@@ -116,7 +116,9 @@ def test_a_roll_up_has_the_description_of_its_source(ending: str, name: str, uni
 def test_a_roll_up_of_totals_keeps_their_kind_also_without_its_source(declared, figure, expected) -> None:
     node = Cluster()
     node.commit(*(write([0], [1.0], "s", metric) for metric in ("m", f"m@1h.{figure}")))
-    node.commit(own([("s", "m")], Layer(kind=Kind.METER, meter_kind=declared)), delete_series("s", "m"))
+    node.commit(
+        own([("s", "m")], Layer(kind=Kind.METER, meter_kind=declared)), delete_without_roll_ups("s", "m")
+    )
     one = describe(node, ("s", f"m@1h.{figure}"))
     assert (one.kind, one.meter_kind) == expected
 

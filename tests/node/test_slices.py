@@ -18,6 +18,7 @@ from appliance.api.services.key_value import KeyValueService
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.limits import APPLY_BYTES_MAX, KIB
 from appliance.model import ValueType
+from appliance.names.policies import Policy
 from appliance.node import yielding
 from appliance.node.access.access import Everyone
 from appliance.node.reads import watches
@@ -27,7 +28,7 @@ from appliance.replication.options import DROP_OLDEST, NodeOptions
 from appliance.replication.retention import keeper as retention
 from appliance.state import KeyRecord, StateMachine
 from appliance.state.operations import delete_key, delete_series, encode_columns, write_readings
-from appliance.state.retention.policies import Policy, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.query.spec import QuerySpec

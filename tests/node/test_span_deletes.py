@@ -8,9 +8,10 @@ import math
 import pytest
 
 from appliance.errors import ConditionFailed, Overloaded
+from appliance.names.policies import Policy, RollUp
 from appliance.node import span_deletes
 from appliance.node.span_deletes import TRIES_MAX, delete_span
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from tests.memory_node import MemoryNode, memory_node, until

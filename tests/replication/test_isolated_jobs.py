@@ -5,9 +5,9 @@ from unittest.mock import patch
 import pytest
 
 from appliance.errors import CorruptData, Fatal
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.isolated_jobs import RETRY_NS, SHOWN_NS
 from appliance.state.operations import put_key, verify_state
-from appliance.state.retention.policies import Policy, RollUp
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from tests.replication.retention.test_keeper import alarms_of, submit
 from tests.replication.retention.test_lag import count, house, run

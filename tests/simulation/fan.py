@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.retention.policies import Policy, RollUp
 from tests.simulation.node import Machine
 from tests.simulation.schedule import EPOCH_NS, MILLISECOND_NS, SECOND_NS, Schedule
 from tests.simulation.writes import Write

@@ -21,6 +21,7 @@ from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.compaction.summary_backfill import BackfillPosition, backfill_some
 from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.encoding.columns import value_dtype
+from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.options import SegmentSizes
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.series.row import Series
@@ -284,6 +285,12 @@ def columns(
         np.array(values, value_dtype(value_type)),
         value_type=value_type,
     )
+
+
+def delete_without_roll_ups(sensor: str, metric: str) -> command_pb2.Operation:
+    """Return a delete that leaves a series' roll-ups, as 0.8.0's did, or as if these had been imported."""
+    listed = command_pb2.DeleteListedSeries(keys=[key_of(sensor, metric)])
+    return command_pb2.Operation(delete_listed_series=listed)
 
 
 def write(

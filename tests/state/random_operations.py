@@ -8,17 +8,11 @@ import numpy as np
 
 from appliance import features
 from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import roll_up_metric
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, set_series, write_readings
-from appliance.state.retention.policies import (
-    Policy,
-    RollUp,
-    delete_policy,
-    drop_readings,
-    mark_roll_ups,
-    set_policy,
-)
+from appliance.state.retention.policies import delete_policy, drop_readings, mark_roll_ups, set_policy
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1.command_pb2 import Operation, SeriesColumns

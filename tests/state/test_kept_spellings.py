@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance.names.policies import Policy
 from appliance.names.spelling import kept_name
-from appliance.state.retention.policies import Policy, set_policy
+from appliance.state.retention.policies import set_policy
 from tests.state.alarms.home import FREEZER, MINUTE, Home
 
 SPELLED = "Tu\u0308r"

@@ -6,9 +6,10 @@ import pytest
 
 from appliance import errors
 from appliance.model import ValueType, Verdict
+from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, set_series
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction import text_writer
 from appliance.tsdb.compaction.oldest_readings import Drop

@@ -6,13 +6,16 @@ become an Operation (api/write/request.py), 2. the node commits it, 3. the outco
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
 
 from google.protobuf.descriptor import MethodDescriptor
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import (
@@ -26,7 +29,12 @@ from appliance.api.calls import (
     read_barrier,
 )
 from appliance.api.columns import grouped
-from appliance.api.delete_preview import find_only_copies, span_to_delete, spelled_deletes
+from appliance.api.delete_preview import (
+    find_only_copies,
+    span_to_delete,
+    spelled_deletes,
+    whole_series_to_delete,
+)
 from appliance.api.repeatable import commit_if_changed
 from appliance.api.services.correction import previewed
 from appliance.api.slices import result_batches
@@ -38,9 +46,10 @@ from appliance.api.write.conversions import Conversions
 from appliance.api.write.stream import StreamWriter
 from appliance.devices.discovered import discovery_operations
 from appliance.devices.former import outdated_topics
-from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown
+from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
 from appliance.limits import UNIT_BYTES_MAX
 from appliance.model import TEXT_TYPE
+from appliance.names.globs import matcher
 from appliance.names.spelling import composed, is_same_unit, kept_name
 from appliance.node.access.access import token_of
 from appliance.node.reads.newest import inherited_latest, is_corrected, newest, with_inherited
@@ -53,8 +62,9 @@ from appliance.replication.writes.outcome import Done
 from appliance.replication.writes.senders import Connection
 from appliance.state import OperationResult, SeriesLatest
 from appliance.state.descriptions.owner import set_already
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS
-from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.encoding.series_keys import Names, key_of, text_key
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.selector import Selector
 from raftberry.internal.v1 import command_pb2, wire_pb2
@@ -223,8 +233,13 @@ class ReadingService(Service):
             found = self._node.state.begin_series(
                 sensor, metric, is_visible, include_text=request.include_text
             )
+            count_until_ns = (
+                time.monotonic_ns() + request.count_within_nano if request.count_within_nano else None
+            )
             async for group in result_batches(found, reservation):
                 for series in convert.series_messages(group, with_origins=request.include_origins):
+                    if request.count_stored:
+                        await self._add_stored_counts(series, count_until_ns)
                     for info in series:
                         source, width = self._node.state.retention.policies.rolled_from(info.metric)
                         if width is not None and not info.text:
@@ -232,6 +247,18 @@ class ReadingService(Service):
                     yield reading_pb2.ListSeriesResponse(
                         series=series, index=position.index, term=position.term
                     )
+
+    async def _add_stored_counts(self, series: Sequence[reading_pb2.Series], until_ns: int | None) -> None:
+        """Count the stored readings of listed series, unless that would take longer than until this time."""
+        left_s = None if until_ns is None else (until_ns - time.monotonic_ns()) / SECOND_NS
+        if not series or (left_s is not None and left_s <= 0):
+            return
+        keys = [key_of(info.sensor, info.metric) for info in series]
+        keys = [text_key(key) if info.text else key for key, info in zip(keys, series, strict=True)]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                for info, count in zip(series, await self._node.count_stored(keys), strict=True):
+                    info.stored_count = count
 
     def _spelled_as_stored(self, sensor: str, metric: str, unit: str) -> str:
         """Return `unit` as the series already spells it, or else composed (NFC).
@@ -295,6 +322,7 @@ class ReadingService(Service):
         metric = validate.required_pattern("metric", request.metric)
         producer_id = validate.producer(request.producer_id, request.sequence)
         *others, last = await stored_globs(self._node, sensor, metric)
+        await self._check_roll_ups_can_go([*others, last], context)
         series_count = 0
         for globs in others:
             outcome = await self._node.commit(_delete_series(*globs), deadline_ns=deadline_ns(context))
@@ -316,6 +344,21 @@ class ReadingService(Service):
             duplicate=outcome.is_duplicate,
             series_count=series_count + outcome.series_count,
         )
+
+    async def _check_roll_ups_can_go(self, spellings: list[Names], context: Context) -> None:
+        """Raise Overloaded if a delete would leave roll-ups behind, as it does below features.V0_9."""
+        if self._node.state.feature_level < features.V0_9:
+            await read_barrier(self._node, context)
+        for sensor, metric in spellings if self._node.state.feature_level < features.V0_9 else ():
+            is_matched = matcher(metric)
+            if not all(
+                is_matched(info.metric) for info in await whole_series_to_delete(self._node, sensor, metric)
+            ):
+                raise Overloaded(
+                    f"deleting a series with its roll-ups needs feature level {features.V0_9}, which the cluster has "
+                    "not reached: nothing was deleted; try again when every member, replicas too, is upgraded and "
+                    "connected"
+                )
 
     async def DeleteReadings(
         self, request: reading_pb2.DeleteReadingsRequest, context: Context

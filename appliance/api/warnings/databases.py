@@ -9,21 +9,23 @@ from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from itertools import count
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from appliance import limits
-from appliance.api.warnings.copy_commands import correction_command, policy_command
+from appliance.api.warnings.copy_commands import correction_command
 from appliance.api.warnings.series import NAMED_MAX, some_names
 from appliance.errors import InvalidArgument
 from appliance.names.buckets import Bucket, names_test, prefix_of, prefixed
 from appliance.names.from_tags import sensor_name
 from appliance.names.globs import is_pattern, literal_prefix, matcher
+from appliance.names.policies import Policy
 from appliance.names.spelling import composed
 from appliance.node.access.access import whole_scope
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.alarms.patterns import options_of
-from appliance.state.retention.policies import Policy, glob_length, precedence
+from appliance.state.retention.policy_command import policy_command
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.util.shell import shell_command
@@ -127,12 +129,13 @@ def _add_written(stored: _Stored, state: StateMachine, move: _Move, names: Names
     policies = state.retention.policies
     if not stored.shorter_keeping:
         stored.shorter_keeping = describe_shorter_keeping(policies, [(names, new_names)])
-    old, new = policies.find(*names), policies.find(*new_names)
-    if old is None or (move.renamed_glob(old.sensor), old.metric) in policies.policies:
-        return
-    stored.policies.add(old)
-    if new is None or (new.keep_ns, new.roll_ups, new.stddev) != (old.keep_ns, old.roll_ups, old.stddev):
-        stored.left_policies.add(old)
+    (deciding, old), new = policies.decide(*names), policies.find(*new_names)
+    uncopied = [
+        one for one in deciding if (move.renamed_glob(one.sensor), one.metric) not in policies.policies
+    ]
+    stored.policies.update(uncopied)
+    if old and not (new and new.keeps_as(old)):
+        stored.left_policies.update(uncopied)
 
 
 def _policies_text(move: _Move, stored: _Stored, *, has_own_prefix: bool) -> str:
@@ -140,13 +143,14 @@ def _policies_text(move: _Move, stored: _Stored, *, has_own_prefix: bool) -> str
     text = f"these policies will not apply to new readings of {move.bucket}: {left}"
     if not has_own_prefix:
         return f"{text}. One for the new names may match other databases too: try `policy set` with --dry-run"
-    # The longest glob wins, and a copy is longer than its original. So those that outrank it are copied before it.
-    shortest = min(map(glob_length, stored.left_policies))
-    ranked = sorted(stored.policies, key=precedence)
+    # A copy may take series from any policy that does not contain its original, so those are copied too.
+    left_policies = stored.left_policies
+    copied = [one for one in stored.policies if not all(map(one.gives_way_to, left_policies))]
+    # Those that keep the most go first, so that nothing is dropped between two commands.
+    copied.sort(key=lambda policy: (bool(policy.keep_ns), -policy.keep_ns, policy.globs))
     commands = [
-        policy_command(policy, move.renamed_glob(policy.sensor))
-        for policy in ranked
-        if glob_length(policy) >= shortest
+        policy_command("sudo raftberry", replace(policy, sensor=move.renamed_glob(policy.sensor)))
+        for policy in copied
     ]
     return f"{text}. To take them along, in this order: {_some_commands(commands, 'policy list')}"
 

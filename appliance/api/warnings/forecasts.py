@@ -73,6 +73,16 @@ def lifted_retention_warnings(
         )
 
 
+def combination_warnings(others: Iterable[GetPolicyForecastResponse.OtherPolicy]) -> Iterator[ChangeWarning]:
+    """Yield a warning for each policy by which some series will keep more than the wanted one says."""
+    for other in others:
+        yield ChangeWarning(
+            code="combined",
+            text=f"{other.series_count} series also follow {describe(other.policy)}; neither pattern is narrower, so "
+            "they get the longer retention, and the roll-ups of both",
+        )
+
+
 def policy_warnings(
     found: GetPolicyForecastResponse,
     wanted: policy_pb2.Policy | None,
@@ -85,8 +95,7 @@ def policy_warnings(
     for other in found.overruling:
         yield ChangeWarning(
             code="overruled",
-            text=f"{other.series_count} series follow {describe(other.policy)}, instead of this one: the longest "
-            "glob wins, and of equally long ones the first in the list",
+            text=f"{other.series_count} series follow {describe(other.policy)}, instead of this one",
         )
     for other in found.displaced:
         yield ChangeWarning(

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, answer_by_ns, read_barrier
-from appliance.api.delete_preview import find_only_copies, spelled_deletes
+from appliance.api.delete_preview import find_only_copies, spelled_deletes, whole_series_to_delete
 from appliance.api.services.cluster import peers_wait_s
 from appliance.api.services.ignored_series import deletable, key_slices
 from appliance.api.services.mqtt import valid_filters
@@ -74,15 +74,17 @@ class WarningService(Service):
             requested for spelled in request.deletes for requested in await spelled_deletes(node, spelled)
         ]
         for sensor, metric, span in deletes:
+            if span is None:
+                whole = await whole_series_to_delete(node, sensor, metric)
+                gone.update([(info.sensor, info.metric) async for info in yielding(whole)])
+                continue
             with await node.reserve_listing(sensor, metric) as reservation:
                 async for group in result_batches(
                     node.state.begin_series(sensor, metric, include_text=True), reservation
                 ):
                     for info in group:
                         names = info.sensor, info.metric
-                        if span is None:
-                            gone.add(names)
-                        elif info.reading_count and span.meets(info.first_time or 0, info.last_time or 0):
+                        if info.reading_count and span.meets(info.first_time or 0, info.last_time or 0):
                             cut_from[names] = min(span.first, cut_from.get(names, TIME_MAX))
             await maybe_yield()
         found = (

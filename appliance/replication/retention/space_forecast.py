@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final, NamedTuple
 
+from appliance.names.policies import Policy
 from appliance.replication.parts import NodeParts
 from appliance.replication.retention.lag import retention_now_ns
 from appliance.replication.retention.reclaim import EagerReclaim
@@ -27,7 +28,6 @@ from appliance.replication.space.share import NEARLY_FULL_SHARE
 from appliance.replication.space.texts import POLICY_AT_WORK
 from appliance.replication.status import Problem
 from appliance.replication.upkeep.housekeeping import Housekeeping
-from appliance.state.retention.policies import Policy
 from appliance.state.retention.policy_advice import suggest_policy
 from appliance.state.retention.usage import Usage, survey_usage
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX

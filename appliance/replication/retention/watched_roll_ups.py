@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from appliance.names.globs import matcher
+from appliance.names.policies import Policy
 from appliance.names.twins import split_twin
 from appliance.replication.parts import NodeParts
 from appliance.state import StateMachine
 from appliance.state.alarms.rules import Rule
-from appliance.state.retention.policies import Policy
 from appliance.state.retention.watched_windows import watched_widths
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names, names_of

@@ -9,9 +9,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from appliance.names.policies import Decision, Policy
 from appliance.names.roll_ups import CalendarWidth, Width, format_width
 from appliance.state.alarms.rules import Rule
-from appliance.state.retention.policies import Policy, PolicyTable, Retention
+from appliance.state.retention.policies import PolicyTable, Retention
 from appliance.state.retention.shorter_keeping import keeps_less
 from appliance.state.retention.watched_windows import watched_widths
 from appliance.state.settings.forwarding import StoredReceiver
@@ -75,6 +76,7 @@ class PolicyForecast:
         self.series_count = 0
         self.new_series_count = 0
         self.free_series_count = retention.roll_ups_left
+        self._deviations_left = retention.deviations_left
         self.refused_count = 0
         self.first_refusal = ""
         self.losing_series_count = 0
@@ -87,6 +89,7 @@ class PolicyForecast:
 
         self.successors: dict[Policy, None] = {}
         self.overruling: Counter[Policy] = Counter()
+        self.combined: Counter[Policy] = Counter()
         self.displaced: Counter[Policy] = Counter()
         self.lifted: Counter[Policy] = Counter()
         """The policies that drop readings, with the number of their series that the wanted one would keep for ever."""
@@ -135,43 +138,56 @@ class PolicyForecast:
             if watched_widths(rule, series.names, before) and not watched_widths(rule, series.names, after):
                 self.blinded.setdefault(rule.name, []).append(series.name)
 
-    def _count_other_policy(self, names: Names, before: Policy | None, after: Policy) -> None:
-        """Count a series where another policy overrules the wanted one, or the wanted one displaces one that keeps
-        more, or lifts its retention.
-        """
-        if after not in self._wanted:
+    def _count_other_policies(self, names: Names, before: Decision, after: Decision) -> None:
+        """Count a series for each other policy that overrules the wanted one, adds to it, or loses the series to it."""
+        assert after.combined is not None
+        wanted = next((policy for policy in after.policies if policy in self._wanted), None)
+        if wanted is None:
             if self._only_wanted.find(*names):
-                self.overruling[after] += 1
-        elif before and (before.sensor, before.metric) != (after.sensor, after.metric):
-            if keeps_less(after, before):
-                self.displaced[before] += 1
-            if before.keep_ns and not after.keep_ns:
-                self.lifted[before] += 1
+                self.overruling.update(after.policies)
+            return
+        others = [policy for policy in after.policies if policy not in self._wanted]
+        if not after.combined.keeps_as(wanted):
+            self.combined.update(others)
+        is_lifted = before.combined is not None and before.combined.keep_ns and not after.combined.keep_ns
+        for policy in before.policies:
+            if policy.globs != wanted.globs:
+                if policy not in others and keeps_less(after.combined, policy):
+                    self.displaced[policy] += 1
+                if is_lifted:
+                    self.lifted[policy] += 1
 
     def _examine(self, series: Series) -> None:
         sensor, metric = series.names
-        policy = self.policies.find(sensor, metric)
-        before = self._retention.policies.find(sensor, metric)
+        decision = self.policies.decide(sensor, metric)
+        earlier_decision = self._retention.policies.decide(sensor, metric)
+        policy, before = decision.combined, earlier_decision.combined
         if policy != before and self._retention.is_source(series):
             self._note_blinded(series, before, policy)
         if policy is None or series.value_type is None:
             return
-        is_concerned = policy in self._wanted or policy != before
+        is_concerned = not self._wanted.isdisjoint(decision.policies) or policy != before
         width = self.policies.rolled_from(metric)[1]
         if is_concerned:
             if self._confirms_time or _drops_more(policy, before, width):
                 self._count_loss(series, policy.keep_ns_of(width))
             if not self._wanted:
-                self.successors[policy] = None
+                self.successors.update(dict.fromkeys(decision.policies))
         if width is not None:
             return
-        self._count_other_policy(series.names, before, policy)
+        self._count_other_policies(series.names, earlier_decision, decision)
         self.series_count += is_concerned
         if series.is_text:
             return
         self._note_ended(before, policy)
         for roll_up in policy.roll_ups:
             missing, obstacle = self._retention.roll_up_needs(series, roll_up.width, policy.statistics)
+            lacks_deviations = missing and self._retention.lacks_deviations(
+                series, roll_up.width, policy.statistics
+            )
+            if lacks_deviations and self._deviations_left:
+                self._deviations_left -= 1
+                self.free_series_count += 1
             if not is_concerned:
                 self.free_series_count = max(self.free_series_count - missing, 0)
             elif obstacle:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
+from appliance.names.policies import Policy
 from appliance.names.roll_ups import Width, format_width
-from appliance.state.retention.policies import Policy, PolicyTable
+from appliance.state.retention.policies import PolicyTable
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.util.keep_periods import drops_deviations, drops_sooner, is_shorter
 from appliance.util.units import spell_keep

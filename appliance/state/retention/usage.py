@@ -14,7 +14,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from appliance.state.retention.policies import DROP_STEPS, Policy, Retention
+from appliance.names.policies import Policy
+from appliance.state.retention.policies import DROP_STEPS, Retention
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.compaction.oldest_readings import BYTES_PER_READING

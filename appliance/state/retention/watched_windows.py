@@ -16,6 +16,7 @@ import numpy as np
 from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.globs import matcher
+from appliance.names.policies import Policy
 from appliance.names.roll_ups import (
     ALL_FIGURES,
     ROLL_UP_DELAY_NS,
@@ -34,7 +35,6 @@ from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Rule
 from appliance.state.alarms.series import is_history
 from appliance.state.log_times import Now
-from appliance.state.retention.policies import Policy
 from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Columns

@@ -150,6 +150,10 @@ class SeriesRewrite:
             if series.value_type is not None and not row[stats.READING_COUNT]:
                 self.emptied[series.series_ref] = key_of(series.sensor, series.metric)
                 continue
+            if series.value_type is None and (stored := self._rows.get(series.series_ref)):
+                # These make a resting series of it.
+                for column in (stats.FIRST_TIME, stats.LAST_TIME, stats.LAST_BITS, stats.DROPPED_BEFORE):
+                    row[column] = stored[column]
             rows.append(row)
             yield "series", encode_id(series.series_ref), encode_series(series)
             if series.value_type is TEXT_TYPE:

@@ -73,13 +73,20 @@ class SeriesRows(NamedTuple):
     kinds: memoryview
     first_times: memoryview
     last_times: memoryview
+    last_bits: memoryview
     prefixes: tuple[str, ...]
     """Those of the separated databases."""
 
+    def kind(self, row: int) -> int:
+        """Return the kind of a series' readings. Of a resting series, return the kind that they had."""
+        # Read first: a write that wakes the series sets the kind before the value.
+        former: int = self.last_bits[row]
+        return self.kinds[row] or former
+
     def forms(self, row: int) -> list[SeriesForm]:
-        """Return the written forms of a series, or the derived one. There are none without readings."""
+        """Return the written forms of a series, or the derived one. There are none before its first reading."""
         packed = self.origins[row]
-        kind = self.kinds[row]
+        kind = self.kind(row)
         if kind not in TYPE_OF_KIND:
             return []
         labels = self.extras[row].labels
@@ -98,7 +105,7 @@ class SeriesRows(NamedTuple):
 
     def unlabelled_forms(self, row: int) -> list[SeriesForm]:
         """Return the written forms of a series, without its labels."""
-        if self.kinds[row] not in TYPE_OF_KIND:
+        if self.kind(row) not in TYPE_OF_KIND:
             return []
         origins = unpack(self.origins[row])
         changing, changed = tuple(origins.changing_tags), tuple(origins.changed_tags)
@@ -165,7 +172,7 @@ class SeriesRows(NamedTuple):
         return (
             first
             if all(form.field_type is first for form in forms)
-            else TYPE_OF_KIND.get(self.kinds[row], first)
+            else TYPE_OF_KIND.get(self.kind(row), first)
         )
 
     def tag_pairs(self, row: int, forms: list[SeriesForm]) -> set[tuple[str, str]]:
@@ -197,6 +204,7 @@ def rows_of(stats: SeriesStats, prefixes: tuple[str, ...]) -> SeriesRows:
         stats.kind,
         stats.first_time,
         stats.last_time,
+        stats.last_bits,
         prefixes,
     )
 

@@ -19,7 +19,7 @@ from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.index.terms import tag_term
 from appliance.tsdb.series.stats import NOTHING_ELSE
 
-ROW_BYTES: Final = 56
+ROW_BYTES: Final = 64
 """The memory of a row in the copied columns."""
 
 INHERITED_BYTES: Final = 400
@@ -43,7 +43,7 @@ def with_inherited(view: IndexView, check: Callable[[], None], reserve: Callable
     reserve(count * ROW_BYTES + len(borrowed) * INHERITED_BYTES)
     rows = np.append(np.arange(count), list(borrowed.values()))
     keys, origins, extras, *numbers, prefixes = view.series
-    refs, kinds, first_times, last_times = (np.asarray(column)[rows].data for column in numbers)
+    refs, kinds, first_times, last_times, last_bits = (np.asarray(column)[rows].data for column in numbers)
     series = SeriesRows(
         [*keys[:count], *borrowed],
         origins[:count] + [b""] * len(borrowed),
@@ -52,6 +52,7 @@ def with_inherited(view: IndexView, check: Callable[[], None], reserve: Callable
         kinds,
         first_times,
         last_times,
+        last_bits,
         prefixes,
     )
     np.asarray(series.first_times)[count:] = TIME_MIN

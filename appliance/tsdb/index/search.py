@@ -367,7 +367,7 @@ class Plan:
 
     def _passing(self, row: int, forms: list[SeriesForm], *, each_origin: bool) -> list[FieldSource]:
         series = self._series
-        value_type = VALUE_TYPES.get(series.kinds[row])
+        value_type = VALUE_TYPES.get(series.kind(row))
         if value_type is None:
             return []
         sources: list[FieldSource] = []

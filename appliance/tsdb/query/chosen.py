@@ -22,6 +22,7 @@ from appliance.tsdb.series.stats import (
     KIND,
     LAST_BITS,
     LAST_TIME,
+    NOTHING_DROPPED,
     NOTHING_ELSE,
     READING_COUNT,
     REF,
@@ -46,7 +47,7 @@ class ChosenSeries:
 
     A series that does not exist has NO_KIND. `first_times` are lower bounds: a drop may have taken the first readings.
     `cuts` has the drops that the store does not know yet, by position. `corrected` has the views of the series that
-    corrections concern. Their kinds and times are those of the views, and their `last_bits` mean nothing.
+    corrections concern, or that rest. Their kinds and times are those of the views, and their `last_bits` mean nothing.
     """
 
     def __init__(
@@ -86,17 +87,25 @@ class ChosenSeries:
         self.corrected: dict[int, SeriesView] = {}
         if correcting.corrections:
             self._correct(stats, correcting)
+        is_resting = (
+            (rows != NO_ROW) & (array[KIND][rows] == NO_KIND) & (self.dropped_before != NOTHING_DROPPED)
+        )
+        for position in np.flatnonzero(is_resting).tolist():
+            self._take_view(position, correcting.resting_view(stats, int(rows[position])))
 
     def _correct(self, stats: StatColumns, correcting: Correcting) -> None:
         """Make the view of each series that has corrections, and overwrite its columns with the view's."""
         positions = np.flatnonzero(self.kinds != NO_KIND)
         for position, row in zip(positions.tolist(), self.rows[positions].tolist(), strict=True):
             if (alias := self._aliases.get(position)) or correcting.concerns(self._keys[row]):
-                view = self.corrected[position] = correcting.view(stats, row, alias)
-                self.kinds[position] = kind_of(view.value_type)
-                self.reading_counts[position] = view.reading_count
-                self.first_times[position] = view.first_time
-                self.last_times[position] = view.last_time
+                self._take_view(position, correcting.view(stats, row, alias))
+
+    def _take_view(self, position: int, view: SeriesView) -> None:
+        self.corrected[position] = view
+        self.kinds[position] = kind_of(view.value_type)
+        self.reading_counts[position] = view.reading_count
+        self.first_times[position] = view.first_time
+        self.last_times[position] = view.last_time
 
     def leave_out_before(self, position: int, time: int) -> None:
         """Hide a series' readings before `time` from this read, as if they had been dropped."""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from appliance.names.globs import is_pattern, literal_prefix, matcher
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
-from appliance.tsdb.encoding.kinds import DELETED
+from appliance.tsdb.encoding.kinds import DELETED, VALUE_TYPES
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.query.corrected import CorrectedReadings
 from appliance.tsdb.query.corrected_roll_ups import CorrectedRollUp, RollUpName
@@ -141,6 +141,14 @@ class Correcting:
         if name := self._roll_up_name(key):
             return CorrectedRollUp(own, name, self.corrections, find).view
         return CorrectedReadings(names_of(key), self.corrections, find).view(own)
+
+    def resting_view(self, stats: StatColumns, row: int) -> SeriesView:
+        """Return the view of a resting series. It has no readings but those of the series that it continues."""
+        series = Series(stats, row)
+        own = replace(view_series(series), value_type=VALUE_TYPES[int(series.last_value)])
+        find = partial(self._find, stats, False) if self.concerns(series.key) else lambda _: None
+        view = CorrectedReadings(series.names, self.corrections, find).view(own)
+        return replace(view, dropped_before=max(view.dropped_before, own.dropped_before))
 
     def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
         if b"@" not in key or is_text_key(key):

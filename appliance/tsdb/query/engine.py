@@ -234,7 +234,9 @@ def _begin_capture(
 
     def take(series: Series) -> Series | None:
         kind = series.stats.kind[series.row]
-        is_wanted = kind == TEXT_KIND or (kind != NO_KIND and spec.include_numbers)
+        # A query of the whole history finds a resting series by its roll-ups, as it does any name that has only these.
+        has_numbers = kind != NO_KIND or (series.is_resting and spec.aggregations and not spec.from_history)
+        is_wanted = kind == TEXT_KIND or (has_numbers and spec.include_numbers)
         return series if is_wanted else None
 
     return table.begin_matching(

@@ -25,6 +25,7 @@ from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.head import bits_of
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.correcting import Lineage
+from appliance.tsdb.query.history import reading_count
 from appliance.tsdb.query.iterator import read_ascending, read_descending
 from appliance.tsdb.query.many import PIECE_READINGS, LongSeries, read_many
 from appliance.tsdb.query.new_meters import Levelling
@@ -230,6 +231,17 @@ class Scan:
         piece = join_pieces(list(found))
         order = piece.series.argsort()
         return Piece(*(column[order] for column in piece))
+
+    def reading_counts(self) -> Integers:
+        """Count all readings of each series, NaN included. Summaries stand in for most of those of a long one."""
+        counts = np.zeros(len(self._chosen), np.int64)
+        for part in self._parts(self._positions(None), TIME_MIN, TIME_MAX):
+            if isinstance(part, LongSeries):
+                readings = SeriesReader(part.view, self._store, self._check)
+                counts[part.position] = reading_count(readings, TIME_MIN, TIME_MAX)
+            else:
+                counts[part.series] = part.counts
+        return counts
 
     def window_means(
         self, kinds: Sequence[SeriesKind], windows: Windows

@@ -14,10 +14,10 @@ from appliance.model import ValueType
 from appliance.names.origin_sets import origins_of
 from appliance.names.origins import Origin
 from appliance.tsdb.encoding.chunks import Span
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND, VALUE_TYPES
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, TEXT_KIND, VALUE_TYPES
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, names_of
 from appliance.tsdb.head import Cut
-from appliance.tsdb.series.stats import Extra, RollUpProgress, StatColumns
+from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra, RollUpProgress, StatColumns
 
 SPAN_LIMIT: Final = (1 << 64) - 1
 """The longest distance of two times."""
@@ -27,7 +27,9 @@ class Series:
     """The stats of one series.
 
     - `value_type` is None until the first reading, and `labels` until SetSeries.
-    - `last_value` is the value at `last_time`. For text it is the text's id.
+    - `last_value` is the value at `last_time`. For text it is the text's id. A resting series has no value
+      type, and here the kind that its readings had.
+    - `reading_count` counts the readings that were ever written, also those that are overwritten or gone.
     - `size_bytes` is the size of the durable blocks.
     - `span_max` is the longest time span of a block that is not late. A search by min_time starts that much earlier.
     - `waiting_bytes` and `waiting_count` describe the readings in the stored tail, `segment_count` those in
@@ -69,6 +71,11 @@ class Series:
     @property
     def value_type(self) -> ValueType | None:
         return VALUE_TYPES.get(self.stats.kind[self.row])
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether the series has no readings, and lives on in its roll-ups (state/retention/resting.py)."""
+        return bool(self.stats.kind[self.row] == NO_KIND and self.dropped_before != NOTHING_DROPPED)
 
     @property
     def reading_count(self) -> int:

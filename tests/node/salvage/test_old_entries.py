@@ -9,11 +9,12 @@ import pytest
 
 from appliance.cli.cluster.salvage import describe_losses
 from appliance.model import REGULAR, Position
+from appliance.names.policies import Policy, RollUp
 from appliance.node.salvage.backup import Losses
 from appliance.node.salvage.replay import Replay
 from appliance.state import StateMachine
 from appliance.state.operations import encode_command, raise_feature_level
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.state.settings.operations import name_serving, set_broker
 from appliance.state.write_operations import one_operation
 from appliance.storage.overlay import Overlay

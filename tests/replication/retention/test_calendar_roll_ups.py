@@ -9,9 +9,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import CalendarWidth
 from appliance.replication.retention import roll_ups, zone_rules
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS

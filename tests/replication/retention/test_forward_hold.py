@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from appliance.forwarding import Undelivered
 from appliance.limits import MIB
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.space import log_sizes
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.state.settings.forwarding import StoredReceiver, delete_receiver, set_receiver
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.tsdb.compaction.oldest_readings import Drop

@@ -8,15 +8,17 @@ import numpy as np
 import pytest
 
 from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.retention import roll_ups
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series, encode_columns, write_readings
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX
 from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import Cluster, cluster
 from tests.replication.retention.test_keeper import HOUR_NS, OPTIONS, submit, times_of, values_of, write
+from tests.state.fakes import delete_without_roll_ups
 
 MINUTE_NS = 60 * SECOND_NS
 HOURLY = Policy("*", "*", 30 * HOUR_NS, (RollUp(HOUR_NS, 0),))
@@ -112,7 +114,7 @@ def test_late_history_leaves_the_means_weighted_by_time_alone(home: Cluster) -> 
 def test_the_roll_up_of_a_window_that_a_backup_brings_in_part_stays(home: Cluster) -> None:
     older, cut, whole = hours_ago(home, 6, 5, 4)
     apply(home, set_policy(HOURLY), write([older, cut, cut + 1, whole], [1.0, 2.0, 4.0, 5.0]))
-    apply(home, delete_series("greenhouse", "t"), write([cut + 1, whole], [4.0, 6.0]))
+    apply(home, delete_without_roll_ups("greenhouse", "t"), write([cut + 1, whole], [4.0, 6.0]))
     assert list(values_of(home.leader, "t@1h.mean").values()) == [1.0, 3.0, 6.0]
 
 
@@ -128,7 +130,7 @@ def test_a_few_late_readings_replace_no_roll_up_of_more(
         apply(home, *imported(hours, 3))
     else:
         apply(home, write([hour + at for hour in hours for at in range(3)], [20.0] * 9))
-        apply(home, delete_series("greenhouse", "t"))
+        apply(home, delete_without_roll_ups("greenhouse", "t"))
     apply(home, write([newer], [20.0]))
     apply(home, write([hour + at for hour in hours for at in (5, 6)], [late] * 6))
     apply(home, set_policy(Policy("*", "*", keep_ns // 3, HOURLY.roll_ups)))

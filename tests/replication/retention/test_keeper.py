@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from appliance.errors import Overloaded
 from appliance.limits import MIB
 from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import ROLL_UP_DELAY_NS, figure_of
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.report import own_problems
@@ -33,7 +34,7 @@ from appliance.state.operations import (
     write_readings,
 )
 from appliance.state.retention.emptied_windows import Windows
-from appliance.state.retention.policies import Policy, Retention, RollUp, delete_policy, set_policy
+from appliance.state.retention.policies import Retention, delete_policy, set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb import head
 from appliance.tsdb.format.texts import decode_texts
@@ -41,6 +42,7 @@ from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
+from tests.state.fakes import delete_without_roll_ups
 from tests.state.test_texts import write_texts
 
 pytestmark = pytest.mark.slow
@@ -334,8 +336,8 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
         submit(made, leader, write(times, [20.0] * 100))
         run_until_clocks_are_known(made)
         made.run_for(5_000)
-        assert leader.core.state.find_series("greenhouse", "t") is None
-        figures = [metric for _, metric in leader.core.state.series_names()]
+        assert leader.core.state.find_series("greenhouse", "t").is_resting
+        figures = [metric for _, metric in leader.core.state.series_names() if metric != "t"]
         before = {metric: values_of(leader, metric) for metric in figures}
         assert sum(before["t@1h.count"].values()) == 100
         for late in (40 * SECOND_NS, 10 * SECOND_NS):
@@ -343,7 +345,7 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
             made.run_for(3_000)
             assert {metric: values_of(leader, metric) for metric in figures} == before
         made.run_for(5_000)
-        assert leader.core.state.find_series("greenhouse", "t") is None, "it goes as the others did"
+        assert leader.core.state.find_series("greenhouse", "t").is_resting, "it goes as the others did"
         fresh = made.clock.wall_ns() - 3 * HOUR_NS
         submit(made, leader, write([fresh], [7.0]))
         made.run_for(5_000)
@@ -646,7 +648,7 @@ def test_old_roll_ups_of_another_kind_raise_an_alarm_and_are_rebuilt_once_delete
         )
         submit(made, leader, TO_MINUTES, write_readings([integers]))
         made.run_for(5_000)
-        submit(made, leader, delete_series("greenhouse", "t"), write(times, [1.5] * 100))
+        submit(made, leader, delete_without_roll_ups("greenhouse", "t"), write(times, [1.5] * 100))
         index = leader.core.state.position.index
         made.run_for(60_000)
         assert leader.core.state.position.index == index

@@ -10,10 +10,11 @@ import pytest
 
 from appliance import features
 from appliance.model import MemberId
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.retention.lag import retention_now_ns
 from appliance.state.layouts import RETENTION_KEY
 from appliance.state.retention.clock import confirm_time
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.replication.harness import Cluster, cluster, put

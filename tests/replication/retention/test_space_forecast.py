@@ -11,12 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.limits import MIB
+from appliance.names.policies import Policy, RollUp
 from appliance.node.status.report import report
 from appliance.replication.options import DROP_OLDEST, NodeOptions
 from appliance.replication.space import log_sizes
 from appliance.replication.space.share import store_bytes_max
 from appliance.state.alarms.operations import set_alarm_target
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.util.units import parse_keep
 from tests.alarms.test_keeper import PHONE

@@ -2,10 +2,11 @@
 
 import pytest
 
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.options import NodeOptions
 from appliance.replication.retention import keeper, lag, roll_ups, zone_rules
 from appliance.state.operations import delete_series, put_key
-from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.state.retention.policies import delete_policy, set_policy
 from appliance.times.calendar_windows import ZoneOffsets
 from tests.replication.harness import RARE_HEARTBEATS, cluster
 from tests.state.fakes import write

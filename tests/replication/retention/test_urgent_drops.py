@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.limits import MIB
+from appliance.names.policies import RollUp
 from appliance.names.roll_ups import roll_up_metric
 from appliance.replication.options import DROP_OLDEST, REFUSE
 from appliance.replication.retention import keeper, reclaim
 from appliance.replication.space import log_sizes
 from appliance.state import Applied
 from appliance.state.operations import delete_series, set_series
-from appliance.state.retention.policies import RollUp
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.replication.harness import Cluster, cluster

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from appliance.alarms.blind_spots import BlindAlarms
 from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.retention import keeper, roll_ups
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
 from appliance.state.operations import encode_columns, write_readings
-from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.state.retention.policies import delete_policy, set_policy
 from appliance.state.retention.policy_forecast import PolicyForecast
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from tests.replication.harness import Cluster, cluster

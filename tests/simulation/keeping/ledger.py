@@ -8,18 +8,21 @@ the state, and judges each missing reading by the simulator's true time and the 
 from __future__ import annotations
 
 import copy
+import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
+from itertools import product
 from typing import Final
 
 import numpy as np
 
+from appliance import features
 from appliance.limits import CLOCK_AGREEMENT_NS
 from appliance.model import Verdict
-from appliance.names.roll_ups import is_roll_up, roll_up_metric
+from appliance.names.policies import Policy, RollUp
+from appliance.names.roll_ups import is_roll_up, roll_up_metric, rolled_from
 from appliance.state import Applied, StateMachine
-from appliance.state.retention.policies import Policy
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from raftberry.internal.v1 import command_pb2
@@ -56,6 +59,22 @@ _QUIET_KINDS: Final = frozenset(
 """The operations after which the query can wait. If one of them loses a reading, the next query finds that."""
 
 
+_SAMPLE_NAMES: Final = tuple(product(("cellar", "roof", "other"), ("temperature", "note", "other")))
+"""Names that tell the owner's patterns apart: one contains another if it matches all of these that the other does."""
+
+
+def _matches(policy: Policy, names: tuple[str, str]) -> bool:
+    return fnmatchcase(names[0], policy.sensor) and fnmatchcase(names[1], policy.metric)
+
+
+def _reach(policy: Policy) -> set[tuple[str, str]]:
+    return {names for names in _SAMPLE_NAMES if _matches(policy, names)}
+
+
+def _longest(keeps_ns: Iterable[int]) -> int:
+    return max(keeps_ns, key=lambda keep_ns: keep_ns or math.inf)
+
+
 class Ledger(Checker):
     def __init__(
         self,
@@ -75,7 +94,11 @@ class Ledger(Checker):
         self.owed: Content = defaultdict(dict)
         self._policies: dict[tuple[str, str], Policy] = {}
         self.has_had_policy = False
+        self._level = features.FIRST
         self._corrections = OwnersCorrections()
+        self._deleted_from: frozenset[SeriesKey] = frozenset()
+        """The series that a delete may have taken without their roll-ups: of a span, or below features.V0_9."""
+
         self._expired_until_ns: dict[tuple[SeriesKey, int], int] = {}
         """The readings that had expired when their policy changed, and until when a drop of them may be under way."""
 
@@ -110,6 +133,9 @@ class Ledger(Checker):
     def _take(self, operation: command_pb2.Operation, index: int, state: StateMachine) -> None:
         if operation.WhichOneof("kind") in _QUIET_KINDS:
             self._disks.note_arrival(index, operation.ByteSize())
+        if operation.raise_feature_level.level > self._level:
+            self._note_expired()
+            self._level = operation.raise_feature_level.level
         if operation.change_broker.HasField("readings"):
             self._take_messages(operation)
         match self._requests.get((operation.producer_id, operation.sequence)):
@@ -119,9 +145,12 @@ class Ledger(Checker):
             case DeleteSeries(sensor, metric):
                 for key in (key_of(sensor, metric), text_key(key_of(sensor, metric))):
                     self.allow(Reason.DELETE, len(self.owed.pop(key, ())))
+                if self._level < features.V0_9:
+                    self._deleted_from |= {key_of(sensor, metric)}
                 self._corrections.series_deleted((sensor, metric), state)
             case DeleteSpan(sensor, metric, is_text, span):
                 key = text_key(key_of(sensor, metric)) if is_text else key_of(sensor, metric)
+                self._deleted_from |= {key}
                 self._forget(key, [time for time in self.owed[key] if time in span], Reason.DELETE)
             case SetPolicy(policy):
                 self._note_expired()
@@ -176,10 +205,26 @@ class Ledger(Checker):
             self._forget(key, list(self._expired(key, missing)), Reason.POLICY)
             if missing := [time_ns for time_ns in missing if time_ns in owed]:
                 self._drop_oldest(key, missing, where)
+        self._check_sources(core.state, content, where)
         if self._corrections.last_id:
             self._counts["checked_corrections"] += len(self._corrections.by_id)
             shown = content_of(core.state, core.store.snapshot(), is_raw=False)
             self._corrections.check(core.state, self.owed, shown, where)
+
+    def _check_sources(self, state: StateMachine, content: Content, where: str) -> None:
+        """Check that no series rests without roll-ups, and that none whose readings retention took has vanished."""
+        if self._level < features.V0_9:
+            return
+        rolled = (names_of(key) for key, held in content.items() if held and is_roll_up(names_of(key)[1]))
+        sources = {key_of(sensor, rolled_from(metric)[0]) for sensor, metric in rolled}
+        for key in {*self.owed, *sources}:
+            series = state.series_by_key(key)
+            if series is not None and series.is_resting:
+                self._counts["checked_resting"] += 1
+                has_roll_ups = bool(state.corrections.roll_ups_of([series.names]))
+                require(has_roll_ups, "series_left", f"{where}: {key!r} rests without a roll-up")
+            is_vanished = series is None and key in sources and key not in self._deleted_from
+            require(not is_vanished, "series_lost", f"{where}: {key!r} is gone, but its roll-ups are there")
 
     def _drop_oldest(self, key: SeriesKey, missing: list[int], where: str) -> None:
         """Accept that `drop_oldest` took these readings, or fail: no other reason is left."""
@@ -199,15 +244,23 @@ class Ledger(Checker):
     # policies --------------------------------------------------------------------------------------------
 
     def _policy_of(self, key: SeriesKey) -> Policy | None:
-        """Return the policy with the longest patterns that match."""
-        sensor, metric = names_of(key)
-        matching = [
-            policy
-            for policy in self._policies.values()
-            if fnmatchcase(sensor, policy.sensor) and fnmatchcase(metric, policy.metric)
-        ]
-        return min(
-            matching, key=lambda one: (-len(one.sensor + one.metric), one.sensor, one.metric), default=None
+        """Return what is kept of a series: all that the narrowest matching policies keep."""
+        matching = [policy for policy in self._policies.values() if _matches(policy, names_of(key))]
+        if self._level < features.V0_9 or not matching:
+            return min(
+                matching,
+                key=lambda one: (-len(one.sensor + one.metric), one.sensor, one.metric),
+                default=None,
+            )
+        narrowest = [one for one in matching if not any(_reach(other) < _reach(one) for other in matching)]
+        roll_ups = [roll_up for policy in narrowest for roll_up in policy.roll_ups]
+        return Policy(
+            *names_of(key),
+            _longest(policy.keep_ns for policy in narrowest),
+            tuple(
+                RollUp(width, _longest(one.keep_ns for one in roll_ups if one.width == width))
+                for width in dict.fromkeys(one.width for one in roll_ups)
+            ),
         )
 
     def _kept_from_ns(self, key: SeriesKey) -> int:

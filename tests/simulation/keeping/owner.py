@@ -10,10 +10,11 @@ from typing import Final
 
 import numpy as np
 
+from appliance.names.policies import Policy, RollUp
 from appliance.state.corrections import add_correction, delete_correction
 from appliance.state.operations import delete_series
 from appliance.state.retention.clock import confirm_time
-from appliance.state.retention.policies import Policy, RollUp, delete_policy, set_policy
+from appliance.state.retention.policies import delete_policy, set_policy
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
@@ -46,7 +47,7 @@ SERIES: Final[tuple[Series, ...]] = (
     ("cellar", "humidity", float),
     ("roof", "rain", int),
 )
-PATTERNS: Final = (("*", "*"), ("cellar", "*"), ("cellar", "temperature"), ("roof", "*"), ("*", "note"))
+PATTERNS: Final = (("*", "*"), ("cellar", "*"), ("cellar", "temperature"), ("roof", "*"), ("*", "*e"))
 KEEP_DAYS: Final = (250, 330, 380, 730, 730)
 ROLL_UP_WIDTHS_NS: Final = (7 * DAY_NS, 30 * DAY_NS)
 WEIGHTS: Final = {

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from appliance.state.retention.policies import Policy
+from appliance.names.policies import Policy
 from appliance.tsdb.corrections import Correction
 from tests.state.alarms.batches import Reading
 

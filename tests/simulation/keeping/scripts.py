@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from appliance.names.policies import Policy
 from appliance.replication.options import DROP_OLDEST, REFUSE
-from appliance.state.retention.policies import Policy
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from tests.simulation.keeping.disks import FREE_BYTES_MIN
 from tests.simulation.keeping.old_image import OldImage

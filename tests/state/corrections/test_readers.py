@@ -24,6 +24,7 @@ from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.influxql.handler import Queries
 from appliance.ingest.http.tokens import authorization_of
 from appliance.model import ClusterId
+from appliance.names.policies import Policy, RollUp
 from appliance.node.access.access import Access
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import NewNode, restore
@@ -31,14 +32,7 @@ from appliance.replication.retention.roll_up_refusals import RollUpRefusals
 from appliance.replication.retention.roll_ups import RollUpJob, compute, prepare
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, GET_LATEST, QUERY
 from appliance.state import StateMachine
-from appliance.state.retention.policies import (
-    Policy,
-    RollUp,
-    delete_policy,
-    drop_readings,
-    mark_roll_ups,
-    set_policy,
-)
+from appliance.state.retention.policies import delete_policy, drop_readings, mark_roll_ups, set_policy
 from appliance.storage.directory import DataDirectory
 from appliance.storage.store import Store
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS

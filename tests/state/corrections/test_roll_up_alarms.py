@@ -13,6 +13,7 @@ import pytest
 from appliance import features
 from appliance.errors import ConditionFailed, CorruptData
 from appliance.limits import ROLL_UPS_MAX
+from appliance.names.policies import Policy, RollUp
 from appliance.node.reads.newest import newest
 from appliance.replication.retention.roll_up_refusals import RollUpRefusals
 from appliance.replication.retention.roll_ups import RollUpJob, compute, prepare
@@ -27,7 +28,7 @@ from appliance.state import StateMachine
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
-from appliance.state.retention.policies import Policy, RollUp, mark_roll_ups, set_policy
+from appliance.state.retention.policies import mark_roll_ups, set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.corrections import Correction
 from appliance.tsdb.series.present_readings import decode_group

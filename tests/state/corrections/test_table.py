@@ -15,7 +15,7 @@ from appliance.tsdb.series.stats import GROUP_BITS, FrozenStats
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.alarms.home import Home
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
-from tests.state.fakes import write
+from tests.state.fakes import delete_without_roll_ups, write
 
 GOLDEN = {
     0: "01 0805",
@@ -119,7 +119,11 @@ def test_deleting_a_series_ends_the_corrections_that_name_it(delete: Operation) 
 
 def test_corrections_stay_while_roll_ups_do() -> None:
     node = home("a")
-    node.commit(write([0], [1.0], "a", "m@1h.mean"), add_correction(convert("a", 2)), delete_series("a", "m"))
+    node.commit(
+        write([0], [1.0], "a", "m@1h.mean"),
+        add_correction(convert("a", 2)),
+        delete_without_roll_ups("a", "m"),
+    )
     add(node, strike("a", 1, 2))
     node.commit(delete_series("a", "m@*"))
     assert not node.state.corrections.by_id

@@ -7,7 +7,7 @@ from itertools import permutations
 
 import pytest
 
-from appliance import errors, limits
+from appliance import errors, features, limits
 from appliance.devices.descriptions import Descriptions
 from appliance.model import MeterKind
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer, with_words
@@ -15,7 +15,7 @@ from appliance.state.operations import delete_listed_series, delete_series, set_
 from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.command_pb2 import DropBefore, DropReadings, Operation
 from tests.state.descriptions.changes import discover, one_of_each, own, own_device
-from tests.state.fakes import Cluster, write
+from tests.state.fakes import Cluster, delete_without_roll_ups, write
 from tests.tsdb.index.test_search import Store, tag
 
 SERIES = ("s", "m")
@@ -153,19 +153,23 @@ def test_deleting_a_series_deletes_only_the_owners_fields_of_it(globs: tuple[str
     assert (table.owner.of_device("d").room, table.discovery.of_series(SERIES).device) == ("R", "d")
 
 
-def rolled_up() -> Cluster:
+def rolled_up(level: int = features.LEVEL) -> Cluster:
     """Return a node with a described series and two roll-ups of it."""
-    node = Cluster()
+    node = Cluster(level=level)
     node.commit(*(write([0], [1.0], "s", metric) for metric in ("m", "m@1h.min", "m@1h.max")))
     node.commit(own([SERIES], Layer(name="N", unit="kWh", kind=Kind.METER, pinned=True)))
     return node
 
 
 @pytest.mark.parametrize(
-    "delete", [delete_series, lambda *names: delete_listed_series([key_of(*names)])], ids=["globs", "listed"]
+    ("delete", "level"),
+    [(delete_series, features.OLDEST), (delete_without_roll_ups, features.LEVEL)],
+    ids=["globs", "listed"],
 )
-def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[..., Operation]) -> None:
-    node = rolled_up()
+def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(
+    delete: Callable[..., Operation], level: int
+) -> None:
+    node = rolled_up(level)
     for metric in ("m", "m@1h.min"):
         node.commit(delete("s", metric))
         node.reopen()
@@ -188,7 +192,7 @@ def test_the_owners_unit_and_kind_stay_as_long_as_the_roll_ups(delete: Callable[
     ids=["globs", "listed", "policy", "span"],
 )
 def test_roll_ups_take_the_stored_unit_of_their_deleted_series(delete: Operation) -> None:
-    node = Cluster()
+    node = Cluster(level=features.OLDEST)
     metrics = ("d_cm", "d_cm@1h.max", "d_cm@1h.count")
     node.commit(*(write([0], [1.0], "s", metric) for metric in metrics))
     node.commit(set_series("s", "d_cm", unit="mm", labels={}))
@@ -202,7 +206,7 @@ def test_roll_ups_take_the_stored_unit_of_their_deleted_series(delete: Operation
 
 def test_deleting_only_the_roll_ups_leaves_the_owners_unit() -> None:
     node = rolled_up()
-    node.commit(delete_series(*SERIES))
+    node.commit(delete_without_roll_ups(*SERIES))
     node.commit(write([0], [1.0]), delete_series("s", "m@*"))
     assert unit_of(node) == "kWh"
 

@@ -3,11 +3,12 @@
 import pytest
 
 from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import CalendarWidth, roll_up_metric
 from appliance.state import StateOptions
 from appliance.state.operations import set_series
 from appliance.state.retention import policy_forecast
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.times.calendar_windows import parse_step
 from appliance.times.time_slice import finish
 from tests.state.alarms.batches import Reading, write_batch

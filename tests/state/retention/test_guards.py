@@ -3,8 +3,9 @@
 import pytest
 
 from appliance import features
+from appliance.names.policies import Policy, RollUp
 from appliance.state.alarms.rules import Condition, Rule
-from appliance.state.retention.policies import Policy, RollUp, mark_roll_ups, set_policy
+from appliance.state.retention.policies import mark_roll_ups, set_policy
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from raftberry.internal.v1.command_pb2 import Operation

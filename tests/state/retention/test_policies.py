@@ -13,13 +13,11 @@ from hypothesis import strategies as st
 from appliance import errors, features
 from appliance.names import glob_index
 from appliance.names.globs import matcher
+from appliance.names.policies import UNCACHED_STEPS_MAX, Policy, RollUp
 from appliance.names.roll_ups import ROLL_UP_FIGURES, roll_up_metric, rolled_from
 from appliance.state import StateOptions
-from appliance.state.retention import policies as retention
 from appliance.state.retention.policies import (
-    Policy,
     PolicyTable,
-    RollUp,
     delete_policy,
     drop_readings,
     encode_policy,
@@ -86,7 +84,7 @@ def test_policies_have_golden_bytes_and_come_back_after_a_crash() -> None:
     assert set(node.state.retention.policies.policies) == {("greenhouse", "*"), ("x", "*")}
 
 
-def test_the_longest_pattern_decides_and_a_roll_up_follows_its_source() -> None:
+def test_the_narrowest_pattern_decides_and_a_roll_up_follows_its_source() -> None:
     node = Cluster()
     node.apply(*map(set_policy, (Policy("*", "*", DAY), POLICY, Policy("green*", "*", 2 * DAY))))
     find = node.state.retention.policies.find
@@ -105,10 +103,11 @@ def test_the_longest_pattern_decides_and_a_roll_up_follows_its_source() -> None:
     st.lists(st.tuples(globs, globs), max_size=12, unique=True),
     st.lists(st.tuples(names, names), min_size=1, max_size=8),
 )
-def test_the_policy_found_is_the_first_of_all_that_match(
+def test_below_level_19_the_longest_pattern_that_matches_decides(
     patterns: list[tuple[str, str]], sought: list[tuple[str, str]]
 ) -> None:
     table = PolicyTable()
+    table.index.by_containment = False
     for pattern in patterns:
         table.set(Policy(*pattern, DAY))
     ranked = sorted(patterns, key=lambda one: (-len(one[0] + one[1]), one))
@@ -125,16 +124,16 @@ def test_only_policies_with_a_matching_prefix_are_tried() -> None:
     for number in range(100, 200):
         table.set(Policy(f"s{number}/*", "t*", DAY))
     table.set(Policy("*", "*", DAY))
-    assert len(list(table._index._candidates("s150/x", "t"))) == 2
+    assert len(list(table.index._index._candidates("s150/x", "t"))) == 2
 
 
 @pytest.mark.parametrize("beyond", [-1, 0, 1])
 def test_only_the_result_of_a_long_search_is_kept(beyond: int) -> None:
     table = PolicyTable()
-    for number in range(retention.UNCACHED_STEPS_MAX - 1 + beyond):
+    for number in range(UNCACHED_STEPS_MAX - 1 + beyond):
         table.set(Policy(f"*-{number}", "*", DAY))
     assert table.find("s-3", "t") == table.find("s-3", "t") == Policy("*-3", "*", DAY)
-    assert len(table._found) == (beyond > 0)
+    assert len(table.index._by_names) == (beyond > 0)
     table.delete("*-3", "*")
     assert table.find("s-3", "t") is None
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import CalendarWidth
-from appliance.state.retention.policies import Policy, Retention, RollUp, set_policy
-from appliance.state.retention.policy_advice import policy_command, suggest_policy
+from appliance.state.retention.policies import Retention, set_policy
+from appliance.state.retention.policy_advice import suggest_policy
+from appliance.state.retention.policy_command import policy_command
 from appliance.state.retention.usage import survey_usage
 from appliance.times.calendar_windows import parse_step
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
@@ -46,25 +48,25 @@ def advice(
 @pytest.mark.parametrize(
     ("megabytes", "policies", "expected"),
     [
-        ({"pump v": 100, "pump t": 1}, [], "pump/v --keep 45d --rollup 1h --stddev"),
-        ({"pump x": 50, "pump y": 50, "hall x": 1}, [], "'pump/*' --keep 45d --rollup 1h --stddev"),
-        (PUMPS | {"hall v": 1}, [], "'pump*/v' --keep 45d --rollup 1h --stddev"),
-        ({"a x": 34, "b y": 33, "c z": 33}, [], "'*/*' --keep 45d --rollup 1h --stddev"),
-        ({"-a;b x/y": 100}, [], "--keep 45d --rollup 1h --stddev -- '-a;b/x?y'"),
+        ({"pump v": 100, "pump t": 1}, [], "pump/v --keep 45d --rollup 1h"),
+        ({"pump x": 50, "pump y": 50, "hall x": 1}, [], "'pump/*' --keep 45d --rollup 1h"),
+        (PUMPS | {"hall v": 1}, [], "'pump*/v' --keep 45d --rollup 1h"),
+        ({"a x": 34, "b y": 33, "c z": 33}, [], "'*/*' --keep 45d --rollup 1h"),
+        ({"-a;b x/y": 100}, [], "--keep 45d --rollup 1h -- '-a;b/x?y'"),
         # The owner's roll-ups stay.
         (
             PUMPS,
             [Policy("*", "*", YEAR_NS, (RollUp(DAY_NS, YEAR_NS),))],
-            "'pump*/v' --keep 45d --rollup 1d:1y",
+            "'pump*/v' --keep 45d --rollup 1d:1y --no-stddev",
         ),
-        # `pump*/v` would take pump9 from its own policy.
-        (PUMPS | {"pump9 v": 1}, [Policy("*9", "*", YEAR_NS)], "'*/v' --keep 45d --rollup 1h --stddev"),
-        # No other glob would win against this one.
-        ({"a x": 100}, [Policy("[abc]", "*", YEAR_NS)], "'[abc]/*' --keep 45d"),
+        # pump9 keeps the year of its own policy.
+        (PUMPS | {"pump9 v": 1}, [Policy("*9", "*", YEAR_NS)], "'pump*/v' --keep 45d --rollup 1h"),
+        # A narrower glob wins, however short it is.
+        ({"a x": 100}, [Policy("[abc]", "*", YEAR_NS)], "a/x --keep 45d"),
         (
             {"a x": 1, "a x@1h.mean": 99},
             [Policy("a", "x", YEAR_NS, (RollUp(HOUR_NS, 0),))],
-            "a/x --keep 1y --rollup 1h:45d",
+            "a/x --keep 1y --rollup 1h:45d --no-stddev",
         ),
         # One policy cannot be enough.
         ({"a x": 51, "b y": 49}, [Policy("a", "x", YEAR_NS), Policy("b", "y", YEAR_NS)], "a/x --keep 45d"),
@@ -84,7 +86,7 @@ def test_sparse_series_get_no_roll_ups_that_would_be_as_large() -> None:
 def test_the_command_keeps_the_zone_of_roll_ups() -> None:
     policy = Policy("meter", "*", YEAR_NS, (RollUp(CalendarWidth(parse_step("1mo"), "Europe/Rome"), 0),))
     assert policy_command("raftberry", policy).endswith(
-        "'meter/*' --keep 1y --rollup 1mo --timezone Europe/Rome"
+        "'meter/*' --keep 1y --rollup 1mo --no-stddev --timezone Europe/Rome"
     )
 
 
@@ -110,7 +112,7 @@ def test_a_somewhat_shorter_period_is_preferred_if_no_second_policy_is_needed_th
 
 def test_series_are_halved_if_their_roll_ups_allow_no_period_that_fits() -> None:
     policies = [Policy("a", "x", YEAR_NS, (RollUp(30 * DAY_NS, 0),))]
-    assert advice({"a x": 100}, policies, 10) == "a/x --keep 45d --rollup 30d"
+    assert advice({"a x": 100}, policies, 10) == "a/x --keep 45d --rollup 30d --no-stddev"
 
 
 def test_no_policy_is_suggested_for_a_negligible_part_of_the_store() -> None:
@@ -136,9 +138,9 @@ ROOMS = {f"room{number} t": 0.5 for number in range(140)}
             [Policy("pump", "power", 45 * DAY_NS)],
             "fan/power",
         ),
-        # The plain name would lose against the present policy.
-        ({"pump x": 100, "pump service": 1}, [Policy("pump", "*", YEAR_NS)], "'pump/[x]'"),
-        ({"ab x": 100, "ab y": 1}, [Policy("[abc]*", "*", YEAR_NS)], "'[a][b]/[x]'"),
+        # The plain name wins against a longer pattern.
+        ({"pump x": 100, "pump service": 1}, [Policy("pump", "*", YEAR_NS)], "pump/x"),
+        ({"ab x": 100, "ab y": 1}, [Policy("[abc]*", "*", YEAR_NS)], "ab/x"),
         # The counts of a roll-up are far smaller than its means, and cannot be kept apart.
         (
             {"a x": 1, "a x@1h.mean": 99, "a x@1h.count": 0.1},
@@ -163,17 +165,18 @@ def test_a_negligible_dense_series_does_not_hide_the_sparse_ones_that_fill_the_s
 @pytest.mark.parametrize(
     ("series_left", "metric", "options"),
     [
-        (5, "v", " --rollup 1h --stddev"),
-        (4, "v", " --rollup 1h"),
+        (5, "v", " --rollup 1h"),
+        (4, "v", " --rollup 1h --no-stddev"),
         (3, "v", ""),
         # `@1h-Stddev.mean` adds 15 bytes to the 200 that a name may have, and `@1h.count` 9.
-        (5, "v" * 185, " --rollup 1h --stddev"),
-        (5, "v" * 186, " --rollup 1h"),
+        (5, "v" * 185, " --rollup 1h"),
+        (5, "v" * 186, " --rollup 1h --no-stddev"),
         (5, "v" * 192, ""),
     ],
 )
 def test_new_roll_ups_keep_the_rms_where_the_cluster_can(monkeypatch, series_left, metric, options):
     monkeypatch.setattr(Retention, "roll_ups_left", series_left)
+    monkeypatch.setattr(Retention, "deviations_left", 0)
     assert advice({f"pump {metric}": 100}, []) == f"pump/{metric} --keep 45d{options}"
 
 
@@ -186,11 +189,12 @@ def test_a_long_history_is_spared_even_if_it_is_the_largest_series() -> None:
 
 @pytest.mark.parametrize(
     ("series_left", "option"),
-    [(2, " --stddev"), (1, "")],
+    [(2, ""), (1, " --no-stddev")],
 )
 def test_the_first_limit_on_readings_adds_the_rms_to_their_roll_ups(monkeypatch, series_left, option):
     policies = [Policy("pump", "v", 0, (RollUp(HOUR_NS, YEAR_NS), RollUp(DAY_NS, 0)))]
     monkeypatch.setattr(Retention, "roll_ups_left", series_left)
+    monkeypatch.setattr(Retention, "deviations_left", 0)
     expected = f"pump/v --keep 45d --rollup 1h:1y --rollup 1d{option}"
     assert advice({"pump v": 100}, policies) == expected
 

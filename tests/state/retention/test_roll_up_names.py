@@ -3,8 +3,9 @@
 import pytest
 
 from appliance.errors import CorruptData
+from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.fakes import Cluster, write
 

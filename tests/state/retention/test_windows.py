@@ -7,10 +7,11 @@ import numpy as np
 import pytest
 
 from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
 from appliance.state.retention.changed_windows import changed_windows
 from appliance.state.retention.emptied_windows import emptied_windows
 from appliance.state.retention.late_windows import LateWindows
-from appliance.state.retention.policies import Policy, PolicyTable, RollUp
+from appliance.state.retention.policies import PolicyTable
 from appliance.state.retention.roll_up_windows import FixedWindows
 from appliance.state.retention.shorter_keeping import describe_shorter_keeping, keeps_less
 from appliance.state.retention.time_means import time_means, time_means_between

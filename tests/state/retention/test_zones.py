@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import CalendarWidth, roll_up_metric, rolled_from, width_key
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
+from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse_step, zone_names
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN

@@ -6,8 +6,9 @@ import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed
+from appliance.names.policies import Policy
 from appliance.names.twins import split_twin, twin_of
-from appliance.state.retention.policies import Policy, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.state.settings.writers import SETTLED_AFTER_READINGS
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write

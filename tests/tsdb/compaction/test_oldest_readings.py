@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from appliance.names.policies import Policy, RollUp
 from appliance.state.operations import delete_series
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.compaction import oldest_readings
 from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, SeriesBytes, choose_oldest
 from tests.state.fakes import Cluster, small_blocks, write

@@ -18,13 +18,14 @@ from msgspec.structs import replace
 from appliance.errors import InvalidArgument
 from appliance.influxql import costs
 from appliance.influxql.functions import FUNCTIONS, Aggregate
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import CalendarWidth
 from appliance.node import budget
 from appliance.node.budget import Limit
 from appliance.replication.retention import roll_ups
 from appliance.replication.retention.roll_up_refusals import RollUpRefusals
 from appliance.rpc.methods import ADD_CORRECTION
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
+from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse_step
 from appliance.times.iso import BareNumber, read_time
@@ -574,16 +575,16 @@ async def test_a_window_that_a_strike_touches_is_missing(node) -> None:
     assert total(node, Aggregation.MAX) == ([94], [(Reason.DROPPED, 1)])
 
 
-async def test_a_series_that_is_gone_shows_only_in_charts_and_in_its_successor(node) -> None:
+async def test_a_resting_series_shows_under_its_name_and_in_its_successor(node) -> None:
     await store_hours(node, kind=lambda value: value + 0.5)
     await roll_up(node, "a")
     rms, _ = total(node, Aggregation.RMS)
     await drop(node, "a", "m", END + HOUR_NS)
-    assert total(node, Aggregation.MAX) == ([], [])
+    assert total(node, Aggregation.MAX) == ([96.5], [])
     assert total(node, Aggregation.RMS, as_chart=True, uses_roll_ups=False) == (pytest.approx(rms), [])
     await node.store("b", "m", {END + 2 * HOUR_NS: 7})
     await correct(node, continues("b", "a", END + 2 * HOUR_NS))
-    assert total(node, Aggregation.MAX) == ([96.5], [])
+    assert total(node, Aggregation.MAX) == ([96.5, 96.5], [])
     assert await select(node, "SELECT min(value), max(value) FROM m") == ([0, 1.5, 96.5], [])
 
 

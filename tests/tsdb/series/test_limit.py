@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from appliance import limits
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, set_series, write_readings
 from appliance.state.retention import policy_forecast
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.limit import SeriesLimit

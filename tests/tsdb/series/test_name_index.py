@@ -41,7 +41,9 @@ def test_globs_find_what_matches_while_series_come_and_go(seed: int, monkeypatch
         assert sorted(one.names for one in series.unsorted(sensor, metric)) == expected
         assert captured(series, sensor, metric) == expected
         if rng.random() < 0.15:
-            assert series.delete_matching(sensor, metric) == len(expected)
+            keys = series.keys_matching(sensor, metric)
+            assert len(keys) == len(expected)
+            series.delete_keys(keys)
             names.difference_update(expected)
             series.pack()
 
@@ -63,7 +65,7 @@ def test_a_capture_shows_its_beginning_while_the_index_is_built() -> None:
     series.create([key_of(f"s{number}", "m") for number in range(10_000)])
     found = series.begin_matching("s999*", "m", lambda one: one.sensor)
     assert not found.capture_some()
-    series.delete_matching("s9*", "*")
+    series.delete_keys(series.keys_matching("s9*", "*"))
     series.create([key_of("s999x", "m")])
     series.pack()
     found.capture_all()

@@ -7,7 +7,8 @@ from unittest import mock
 import numpy as np
 import pytest
 
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.names.policies import Policy, RollUp
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.names.policies import Policy, RollUp
+from appliance.state.retention.policies import drop_readings, set_policy
 from tests.web.views import test_rolled_means
 from tests.web.views.test_held import BEGIN, DAY, HOUR
 from tests.web.web_port import MS, get, store

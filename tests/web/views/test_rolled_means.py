@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from appliance.errors import SeriesLimitReached
+from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import INCREASE_ENDINGS, ROLL_UP_FIGURES
 from appliance.replication.retention import roll_ups
 from appliance.replication.retention.roll_up_refusals import RollUpRefusals
-from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
+from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.limit import SeriesLimit
 from tests.memory_node import MemoryNode

@@ -10,8 +10,9 @@ import numpy as np
 import pytest
 
 from appliance.model import MeterKind
+from appliance.names.policies import Policy, RollUp
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, QUERY, SET_DESCRIPTION, SET_PRICES
-from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.policies import set_policy
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from raftberry.v1.reading_pb2 import Caveat
 from tests.api.harness import serving

@@ -36,6 +36,7 @@ from appliance.cli.data.importing.source import (
 )
 from appliance.cli.data.importing.zone import ask_zone, open_doubt
 from appliance.cli.questions import confirm
+from appliance.cli.retention_warning import KeepTimes
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
 from appliance.names.buckets import Separated
@@ -438,7 +439,7 @@ def _check_roll_ups(connection: Connection, collected: Collected, writer: Import
             return None
         # The check loads the whole state machine, which takes a quarter of a small import's time.
         module = importlib.import_module("appliance.cli.data.importing.roll_ups")
-        check: RollUpCheck = module.RollUpCheck(connection, module.policy_table(listing), time.time_ns())
+        check: RollUpCheck = module.RollUpCheck(connection, KeepTimes(listing), time.time_ns())
         check.count_missed(collected, writer.chosen())
     except (RaftberryError, ZoneInfoNotFoundError) as error:
         note(f"whether the readings will be rolled up is not known: {error}")

@@ -8,7 +8,7 @@ from typing import Final
 
 import numpy as np
 
-from appliance.cli.retention_warning import KeepTimes
+from appliance.cli.retention_warning import fetch_keep_times
 from appliance.errors import NotApplied
 from appliance.names.roll_ups import CalendarWidth, rolled_from
 from appliance.rpc.methods import ADD_TIME_ZONE
@@ -26,7 +26,7 @@ def find_dropped(
 
     `zones` are time zones to treat as known to the cluster, besides those of its policies.
     """
-    keep_times = KeepTimes(connection, zones)
+    keep_times = fetch_keep_times(connection, zones)
     kept_from = np.full(len(collected.series), _FOR_EVER, np.int64)
     for number, series in enumerate(collected.series):
         keep_ns = keep_times.keep_ns_of(series.sensor, series.metric)

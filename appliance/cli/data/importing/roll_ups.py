@@ -10,28 +10,17 @@ from zoneinfo import ZoneInfo
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.cli.retention_warning import known_zones, width_of
+from appliance.cli.retention_warning import KeepTimes
+from appliance.names.policies import RollUp
 from appliance.names.roll_ups import Width, roll_up_metric
 from appliance.rpc.methods import QUERY
-from appliance.state.retention.policies import Policy, PolicyTable, RollUp
 from appliance.state.retention.roll_up_windows import FixedWindows, RollUpWindows, ZonedWindows
-from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets
+from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.tools.importer.readings import Readings
-from raftberry.v1 import policy_pb2, reading_pb2
+from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
-
-
-def policy_table(response: policy_pb2.ListPoliciesResponse) -> PolicyTable:
-    """Build the table of policies. Their time zones have no offsets, which matching series does not need."""
-    policies = PolicyTable()
-    for zone in known_zones(response):
-        policies.set_zone(ZoneOffsets(zone))
-    for one in response.policies:
-        roll_ups = tuple(RollUp(width_of(each, one.time_zone), each.keep_nano) for each in one.roll_ups)
-        policies.set(Policy(one.sensor, one.metric, one.keep_nano, roll_ups))
-    return policies
 
 
 class RollUpCheck:
@@ -43,7 +32,7 @@ class RollUpCheck:
     missed: the number of readings that a roll-up will lack, by the name of the series and the width.
     """
 
-    def __init__(self, connection: Connection, policies: PolicyTable, now_unix_nano: int) -> None:
+    def __init__(self, connection: Connection, policies: KeepTimes, now_unix_nano: int) -> None:
         self._connection = connection
         self._policies = policies
         self._now_unix_nano = now_unix_nano

@@ -15,6 +15,7 @@ import { Warnings, warningsOf } from "../ui/warnings.js";
  */
 
 const NAMED_MAX = 5;
+const COUNT_NANO = "3000000000";
 
 /** Return the key of the series from which a roll-up is made. Others give their own. @param {Series} series */
 const sourceKeyOf = ({ sensor, metric, roll_up_of }) => keyOf({ sensor, metric: roll_up_of || metric });
@@ -44,9 +45,8 @@ async function askAndDelete(title, described, after) {
   const keys = new Set(described.map(keyOf));
   const sensors = [];
   for (const sensor of new Set(described.map((one) => one.sensor))) {
-    const all = (await call("ReadingService/ListSeries", { sensor, include_text: true })).flatMap(
-      (part) => part.series,
-    );
+    const request = { sensor, include_text: true, count_stored: true, count_within_nano: COUNT_NANO };
+    const all = (await call("ReadingService/ListSeries", request)).flatMap((part) => part.series);
     const own = all.filter((one) => keys.has(keyOf(one)) || keys.has(sourceKeyOf(one)));
     const metrics = own.length === all.length ? ["*"] : [...new Set(own.map((one) => one.metric))];
     sensors.push({ sensor, own, metrics });
@@ -110,11 +110,12 @@ async function forgetDependents(keys) {
 /** @param {string[]} names @param {Series[]} series */
 function readingsOf(names, series) {
   const sources = series.filter((one) => !one.roll_up_of);
-  const count = sources.reduce((sum, one) => sum + Number(one.reading_count), 0);
+  const count = sources.reduce((sum, one) => sum + Number(one.stored_count ?? NaN), 0);
+  const readings = Number.isNaN(count) ? "all readings" : format.counted(count, "reading");
   const times = series
     .filter((one) => Number(one.reading_count))
     .map((one) => millisecondsOf(one.first_time_unix_nano));
   const since = times.length ? ` since ${format.when(Math.min(...times))}` : "";
   const rollUps = series.length > sources.length ? ", and all roll-ups" : "";
-  return `This deletes ${some(names)}: ${format.counted(count, "reading")}${since}${rollUps}.`;
+  return `This deletes ${some(names)}: ${readings}${since}${rollUps}.`;
 }

@@ -30,7 +30,7 @@ const COLUMNS = [
   { title: "24 hours", look: "curve-cell" },
   { title: "Last value", sort: "-value", look: "num" },
   { title: "Time", sort: "time", look: "num" },
-  { title: "Readings", sort: "-readings", look: "num wide" },
+  { title: "Readings written", sort: "-readings", look: "num wide" },
 ];
 
 const reversed = (/** @type {string} */ sort) => (sort.startsWith("-") ? sort.slice(1) : `-${sort}`);

@@ -107,13 +107,12 @@ async function edit(policies, policy) {
     metric: first.metric,
     keep: first.keep_nano,
     averages: false,
-    stddev: first.stddev,
+    stddev: first.stddev || !first.roll_ups.length,
   };
   /** Refuse a wrong policy while the form is open, and return the step that follows. @param {typeof values} typed */
   async function check({ sensor, metric, keep, averages, stddev }) {
-    const asked = { ...first, keep_nano: keep, roll_ups: averages ? [HOURLY] : first.roll_ups, stddev };
-    if (stddev && !asked.roll_ups.length)
-      throw new FieldError("stddev", "They are kept with the averages: tick those too.");
+    const roll_ups = averages ? [HOURLY] : first.roll_ups;
+    const asked = { ...first, keep_nano: keep, roll_ups, stddev: stddev && roll_ups.length > 0 };
     if (!policy) Object.assign(asked, { sensor: sensor.trim(), metric: metric.trim() });
     if (!policy && policies.some((other) => other.sensor === asked.sensor && other.metric === asked.metric))
       throw new FieldError("metric", "These series have a rule: change that one.");
@@ -139,8 +138,8 @@ async function edit(policies, policy) {
     ${!policy && series}
     <${Select} name="keep" label="Keep readings" choices=${choices.map((nano) => [nano, kept(nano)])} />
     ${!first.roll_ups.length && averages}
-    <${Checkbox} name="stddev" label="Also keep RMS and standard deviation"
-      hint="With each average. For vibration, sound and alternating current." />
+    <${Checkbox} name="stddev" label="Keep RMS and standard deviation with the averages"
+      hint="Vibration, sound and alternating current need them." />
   <//>`);
   return next?.();
 }
@@ -208,7 +207,7 @@ export const KeepingSection = section(
     return html`<${Space} status=${status} />
       ${held ? waiting : null}
       <${Items} rows=${shown.map((policy) => policyRow(policy, policies))} />
-      ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the one with the longest pattern decides, and of equally long ones the upper.</p>`}
+      ${shown.length > 1 && html`<p class="hint">Where several rules match a series, the narrower pattern wins. If neither is narrower, the series is kept for the longer time, with the averages of both.</p>`}
       <div class="actions"><${ChangeButton} onPress=${() => edit(policies)}>Add a rule<//></div>`;
   },
 );

@@ -1,0 +1,108 @@
+"""Resting series: those whose readings are all dropped, and whose roll-ups remain.
+
+Such a series is deleted like any other, which frees its readings and ends its alarms. It then gets a new row without
+readings, which has its names, unit, labels and origins, and the time of the drop. The next reading wakes it.
+
+Invariant: from features.V0_9 on, a series that retention has emptied exists exactly as long as one of its roll-ups.
+Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from appliance.names.roll_ups import Width, roll_up_metric
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, kind_of
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
+from appliance.tsdb.series.limit import is_roll_up_key
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_ELSE, Extra
+from appliance.tsdb.series.table import SeriesTable
+
+
+class _Remains(NamedTuple):
+    """What outlives the readings of a series."""
+
+    kind: int
+    dropped_before: int
+    extra: Extra = NOTHING_ELSE
+    origins: bytes = b""
+
+
+class RestingSeries:
+    """Adds and ends resting series."""
+
+    def __init__(self, series: SeriesTable, rolled_from: Callable[[str], tuple[str, Width | None]]) -> None:
+        """Begin at the newest level. rolled_from: returns the source and the width of a roll-up's metric."""
+        self._series = series
+        self._rolled_from = rolled_from
+        self.is_enabled = True
+        """Whether the state has features.V0_9."""
+
+        self._emptied: dict[Names, _Remains] = {}
+
+    def remember(self, series: Series, dropped_before: int = NOTHING_DROPPED) -> None:
+        """Note a series that is about to be deleted with its last reading. `add_emptied` must follow."""
+        dropped_before = max(dropped_before, series.dropped_before)
+        if self.is_enabled and not series.is_text and dropped_before != NOTHING_DROPPED:
+            extra = Extra(series.unit, series.labels, is_from_mqtt=series.is_from_mqtt)
+            self._emptied[series.names] = _Remains(
+                kind_of(series.value_type), dropped_before, extra, series.packed_origins
+            )
+
+    def add_emptied(self) -> None:
+        """Bring back the remembered series that were deleted and have roll-ups. They take the places that they had."""
+        if not self._emptied:
+            return
+        emptied, self._emptied = self._emptied, {}
+        rolled = self._with_roll_ups(set(emptied))
+        for names, remains in emptied.items():
+            if names in rolled and self._series.find(*names) is None:
+                self._series.add_resting(key_of(*names), *remains)
+
+    def end_without_roll_ups(self, count: int) -> None:
+        """Delete the resting series whose last roll-up was among the `count` series that were just deleted."""
+        if not (self.is_enabled and count):
+            return
+        keys = (key for _, key in self._series.deleted[-count:])
+        sources = {self._source_of(key) for key in keys if is_roll_up_key(key)}
+        resting = {names for names in sources if (found := self._series.find(*names)) and found.is_resting}
+        self._series.delete_keys([key_of(*names) for names in sorted(resting - self._with_roll_ups(resting))])
+
+    def add_vanished(self) -> None:
+        """Bring back the series that retention has deleted below features.V0_9, as far as the limit has room.
+
+        Retention has recorded their last drop in the counts of their roll-ups. Those that the owner has deleted have no
+        such record, and stay away.
+        """
+        table = self._series
+        vanished: dict[Names, _Remains] = {}
+        for key, extra in zip(table.stats.keys, table.stats.extras, strict=True):
+            if extra.roll_up is None or not key.endswith(b".count"):
+                continue
+            sensor, metric = names_of(key)
+            source, width = self._rolled_from(metric)
+            own = table.find(sensor, source)
+            if width is None or (own is not None and own.value_type is not None):
+                continue
+            maxima = table.find(sensor, roll_up_metric(source, width, "max"))
+            kind = kind_of(maxima.value_type) if maxima else NO_KIND
+            times = [time for _, time in extra.roll_up.rolled_from]
+            if known := vanished.get((sensor, source)):
+                times.append(known.dropped_before)
+            if times:
+                vanished[sensor, source] = _Remains(kind or FLOAT_KIND, max(times))
+        for names, remains in vanished.items():
+            if own := table.find(*names):
+                table.set_resting(own, remains.kind, remains.dropped_before)
+            elif table.limit.counted(is_text=False) < table.limit.series_max:
+                table.add_resting(key_of(*names), *remains)
+
+    def _source_of(self, key: SeriesKey) -> Names:
+        sensor, metric = names_of(key)
+        return sensor, self._rolled_from(metric)[0]
+
+    def _with_roll_ups(self, sources: set[Names]) -> set[Names]:
+        found = self._series.roll_ups_of(sources) if sources else ()
+        return {self._source_of(roll_up.key) for roll_up in found}

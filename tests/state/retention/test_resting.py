@@ -1,0 +1,108 @@
+"""A series lives as long as its roll-ups from level 19 on, and the raise brings back those that had vanished."""
+
+import pytest
+
+from appliance import features
+from appliance.model import ValueType
+from appliance.names.policies import Policy, RollUp
+from appliance.state import StateOptions
+from appliance.state.operations import delete_series
+from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from raftberry.internal.v1 import command_pb2
+from tests.state.fakes import Cluster, columns, write
+
+WINDOW = {"mean": 2.0, "min": 1.0, "max": 3.0}
+
+
+def roll_up(node, sensor):
+    node.commit(set_policy(Policy("*", "*", DAY_NS, (RollUp(HOUR_NS, 0),))))
+    node.commit(write([10, 20], [1.0, 3.0], sensor, "t"))
+    index = node.commit(mark_roll_ups([(sensor, "t")])).index
+    made = [columns([0], [value], sensor, f"t@1h.{name}") for name, value in WINDOW.items()]
+    made.append(columns([0], [2], sensor, "t@1h.count", value_type=ValueType.INTEGER))
+    rolled = command_pb2.RollUpReadings(
+        sensor=sensor,
+        metric="t",
+        width_nano=HOUR_NS,
+        mark_index=index,
+        rolled_to_unix_nano=HOUR_NS,
+        columns=made,
+    )
+    node.commit(command_pb2.Operation(roll_up=rolled))
+
+
+def maxima(node):
+    query = node.state.prepare_query(
+        QuerySpec("*", "t", aggregations=(Aggregation.MAX,), uses_roll_ups=True), node.store.snapshot()
+    )
+    return {chunk.sensor: chunk.values.tolist() for chunk in query.run() if len(chunk.times)}
+
+
+def test_the_raise_brings_back_what_retention_took_and_not_what_the_owner_deleted():
+    node = Cluster(level=features.OLDEST)
+    for sensor in ("pool", "named", "test"):
+        roll_up(node, sensor)
+    node.commit(drop_readings([("pool", "t", DAY_NS), ("named", "t", DAY_NS)]), delete_series("test", "t"))
+    assert (node.state.series_count, maxima(node)) == (12, {})
+    node.commit(command_pb2.Operation(set_series={"sensor": "named", "metric": "t", "unit": "K"}))
+    node.reopen()
+    node.raise_level()
+    node.restart()
+    node.reopen()
+    assert maxima(node) == {"named": [3.0], "pool": [3.0]}
+    assert node.hash() == node.hash_of_the_log()
+
+
+def test_vanished_series_come_back_only_within_the_limit():
+    node = Cluster(StateOptions(series_max=2), level=features.OLDEST)
+    for sensor in ("first", "second"):
+        roll_up(node, sensor)
+        node.commit(drop_readings([(sensor, "t", DAY_NS)]))
+    node.commit(write([1], [1.0], "new", "u"))
+    node.raise_level()
+    assert list(maxima(node)) == ["first"]
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_resting_series_keeps_its_attributes_and_goes_with_its_last_roll_up(is_stored):
+    node = Cluster()
+    roll_up(node, "pool")
+    attributes = {"sensor": "pool", "metric": "t", "unit": "K", "labels": {"depth": "1"}}
+    node.commit(command_pb2.Operation(set_series=attributes))
+    if is_stored:
+        node.checkpoint()
+    node.commit(drop_readings([("pool", "t", DAY_NS)]))
+    node.reopen()
+    (info,) = node.state.series("pool", "t")
+    assert (info.reading_count, info.unit, info.labels) == (0, "K", {"depth": "1"})
+    node.commit(delete_series("pool", "t@1h.m*"))
+    assert node.state.series_count == 2
+    node.commit(delete_series("pool", "t@1h.count"))
+    assert node.state.series_count == 0
+    node.reopen()
+
+
+@pytest.mark.parametrize("metric", ["t", "?", "*t"])
+@pytest.mark.parametrize(("level", "left_count"), [(features.OLDEST, 4), (features.V0_9, 0)])
+def test_a_delete_takes_the_roll_ups_from_level_19_on_and_no_other_names(level, left_count, metric):
+    node = Cluster(level=level)
+    roll_up(node, "pool")
+    node.commit(write([0], [1.0], "pool", "t@home"), write([0], [1.0], "pool", "tx@1h.max"))
+    result = node.result(delete_series("pool", metric))
+    if level == features.OLDEST and metric == "*t":
+        left_count -= 1  # It matches the counts.
+    assert node.state.series_count == left_count + 2
+    assert result.series_count == 1 + (metric == "*t")
+
+
+@pytest.mark.parametrize(("level", "is_written"), [(features.OLDEST, False), (features.V0_9, True)])
+def test_standard_deviations_do_not_use_up_the_limit_from_level_19_on(level, is_written):
+    node = Cluster(StateOptions(series_max=1), level=level)
+    roll_up(node, "pool")
+    series = node.state.find_series("pool", "t")
+    assert (
+        not node.state.retention.roll_up_obstacle(series, HOUR_NS, (*WINDOW, "count", "stddev"))
+    ) == is_written
+    assert (node.result(write([0], [1.0], "pool", "t@1h-Stddev.mean")).error is None) == is_written
