@@ -13,7 +13,7 @@ async def main(client):
     async with asyncua.Client(sys.argv[1]) as plc:
         subscription = await plc.create_subscription(500)  # milliseconds
         for node in METRICS:
-            await subscription.subscribe_data_change(plc.get_node(node))
+            await subscription.subscribe_data_change(plc.get_node(asyncua.ua.NodeId.from_string(node)))
         while True:
             await plc.check_connection()  # ends the program if the PLC is gone, and systemd starts it again
             event = await subscription.next_event(timeout=1)

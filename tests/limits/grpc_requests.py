@@ -71,6 +71,7 @@ VALID: Final[dict[str, dict[str, Any]]] = {
     "QueryRequest": _SERIES | {"aggregations": [3], "step": "1d"},
     "PutRequest": {"key": "k"},
     "DeleteRequest": {"key": "k"},
+    "TransactRequest": {"conditions": [{"key": "k", "mod_revision": 0}], "puts": [{"key": "k"}]},
     "SetValueRequest": {"key": "k"},
     "SetAlarmRequest": {"alarm": _SERIES | {"name": "a", "above": 1}},
     "PreviewAlarmRequest": {"alarm": _SERIES | {"is_text": "open"}},

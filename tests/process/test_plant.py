@@ -82,17 +82,17 @@ async def test_the_subscriber_writes_good_values_and_ends_with_its_plc(node: Nod
     server.set_security_policy([ua.SecurityPolicyType.NoSecurity])
     await server.register_namespace("plant")
     temperature = await server.nodes.objects.add_variable_with_id(
-        ua.NodeId("Temperature", 2), ua.QualifiedName("Temperature", 2), 70.0
+        ua.NodeId("Temperature", 2), ua.QualifiedName("Temperature", 2), ua.Variant.from_python(70.0)
     )
     await server.nodes.objects.add_variable_with_id(
-        ua.NodeId("Running", 2), ua.QualifiedName("Running", 2), True
+        ua.NodeId("Running", 2), ua.QualifiedName("Running", 2), ua.Variant.from_python(True)
     )
     await server.start()
     with running(node, tmp_path, "plc.py", url) as program:
         try:
             assert await wait_values(node, "mixer", "running") == [1.0]
             doubtful = ua.StatusCode(ua.StatusCodes.UncertainSensorNotAccurate)
-            await temperature.write_value(ua.DataValue(ua.Variant(999.0), doubtful))
+            await temperature.write_data_value(ua.DataValue(ua.Variant.from_python(999.0), doubtful))
             await temperature.write_value(71.5)
             assert await wait_values(node, "mixer", "temperature", count=2) == [70.0, 71.5]
         finally:

@@ -542,6 +542,7 @@ def test_keys_changes_only_the_revision_that_it_has_shown(tour):
             expect(page.locator(".items li")).to_have_count(7)
             page.get_by_label("Keys that begin with").fill("pump/")
             expect(page.locator(".items li")).to_contain_text(["<b>4</b>", "Binary, 2 bytes"])
+            expect(page.locator(".items li").first).to_contain_text(re.compile(r"Changed .*\d:\d\d.* by \w+"))
             press(page, "Change pump/table")
             press(page, "Done")
             press(page, "Change pump/limit")

@@ -184,7 +184,7 @@ class Contest:
     def _key_events(self) -> Iterator[key_value_pb2.KeyValueEvent]:
         leader = self._fleet.leader()
         last_index = leader.wait_status().applied_index
-        request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=0)
+        request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=1)
         for response in key_value_pb2_grpc.KeyValueServiceStub(leader.channel).Watch(request):
             yield from response.events
             if response.index >= last_index:

@@ -83,7 +83,7 @@ func TestASearchThatTimesOutIsUndecided(t *testing.T) {
 
 func TestLinesOutsideTheModelAreErrors(t *testing.T) {
 	for _, line := range []string{
-		`{"kind": "list", "outcome": "ok"}`,
+		`{"kind": "query", "outcome": "ok"}`,
 		`{"kind": "get", "outcome": "unknown"}`,
 		`{"kind": "get", "outcome": "ok", "call_ns": 1}`,
 		`{"kind": "get", "outcome": "ok", "result": 1}`,
