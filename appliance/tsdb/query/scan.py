@@ -19,7 +19,7 @@ from appliance.storage.store import StoreReader
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, Values
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.format.summaries import Integers, Mask, Summaries
 from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.head import bits_of
@@ -147,6 +147,9 @@ class Scan:
     def leave_out_before(self, position: int, time: int) -> None:
         """Let all further reads of a series begin no earlier than a time."""
         self._chosen.leave_out_before(position, time)
+        if self.kinds[position] == NO_KIND:
+            # Nothing of it is read, so it lacks nothing either.
+            self.dropped_before[position] = TIME_MIN
         if self.roll_ups:
             self.roll_ups.starts[position] = time
 
