@@ -110,8 +110,8 @@ def set_result(response: Any) -> Row:
 
 
 def changed_field(response: Any) -> Row:
-    """Return the field that says whether a call has changed something."""
-    return {"changed": response.changed}
+    """Return the field that says whether a call has changed something. It is None if the node does not say."""
+    return {"changed": response.changed if response.HasField("changed") else None}
 
 
 def lines(rows: Iterable[Row], columns: Sequence[str], output: str) -> Iterator[str]:

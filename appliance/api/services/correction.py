@@ -52,17 +52,21 @@ class CorrectionService(Service):
         correction = await _completed(
             self._node, request.correction, self._node.state.corrections.present, check_list
         )
-        correction = replace(correction, request_id=request.request_id)
-        outcome = await commit_correction(self._node, add_correction(correction), deadline_ns(context))
-        correction = replace(correction, id=outcome.correction_id)
         state = self._node.state
-        series = state.corrections.present.of_series(correction.names)
-        warnings = _repeat_warning(correction, series.corrections), range_warning(state.alarms, series)
+        stored = _stored_equal(correction, state.corrections.present.of_series(correction.names).corrections)
+        if stored:
+            index, term = state.position.index, state.position.term
+        else:
+            correction = replace(correction, request_id=request.request_id)
+            outcome = await commit_correction(self._node, add_correction(correction), deadline_ns(context))
+            correction = replace(correction, id=outcome.correction_id)
+            index, term, state = outcome.index, outcome.term, self._node.state
         return correction_pb2.AddCorrectionResponse(
-            correction=_message(state.corrections.by_id.get(correction.id, correction)),
-            index=outcome.index,
-            term=outcome.term,
-            warning="; ".join(filter(None, warnings)),
+            correction=_message(stored or state.corrections.by_id.get(correction.id, correction)),
+            index=index,
+            term=term,
+            warning=range_warning(state.alarms, state.corrections.present.of_series(correction.names)),
+            changed=not stored,
         )
 
     async def ListCorrections(
@@ -95,16 +99,23 @@ class CorrectionService(Service):
         )
 
 
-def _repeat_warning(added: Correction, others: Sequence[Correction]) -> str:
-    """Warn of an earlier convert with the same figures for some of the same times. Other kinds do not add up."""
-    for one in others if added.kind is CorrectionKind.CONVERT else ():
-        is_equal = (one.factor, one.offset) == (added.factor, added.offset)
-        if one.id < added.id and is_equal and one.span.meets(added.span.first, added.span.last):
-            return (
-                f"correction {one.id} already converts readings of this span in the same way, and now both apply: "
-                f"`sudo raftberry correction delete {added.id}` undoes the repetition"
+def _stored_equal(wanted: Correction, others: Sequence[Correction]) -> Correction | None:
+    """Return the stored correction that a request repeats, if any.
+
+    Raises ConditionFailed for a convert with the figures of a stored one in an overlapping span, as when a script with
+    a relative time runs again. Both would apply. Other kinds do not add up.
+    """
+    for one in others:
+        if replace(one, id=0).message_fields() == wanted.message_fields():
+            return one
+    for one in others if wanted.kind is CorrectionKind.CONVERT else ():
+        is_equal = (one.factor, one.offset) == (wanted.factor, wanted.offset)
+        if is_equal and one.span.meets(wanted.span.first, wanted.span.last):
+            raise ConditionFailed(
+                f"correction {one.id} already converts readings of this span in the same way: nothing was changed; "
+                f"give another span, or first type `sudo raftberry correction delete {one.id}`"
             )
-    return ""
+    return None
 
 
 async def commit_correction(node: AnyNode, operation: command_pb2.Operation, end_ns: int) -> OperationResult:

@@ -10,7 +10,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
-from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.output import Row, emit, emit_one, set_result
 from appliance.cli.time_options import TimeType, current_zone, zone_option
 from appliance.cli.warnings import warn_of
 from appliance.errors import RaftberryError
@@ -81,7 +81,7 @@ def _adds_correction(make: Callable[..., Correction]) -> Callable[..., None]:
             warn_of(connection, add_correction=wanted)
         request = correction_pb2.AddCorrectionRequest(correction=wanted)
         response = connection.call(ADD_CORRECTION, request, is_repeatable=False)
-        emit_one(_fields(response.correction) | {"index": response.index, "term": response.term}, output)
+        emit_one(_fields(response.correction) | set_result(response), output)
         if response.warning:
             note(f"warning: {response.warning}")
         try:
