@@ -167,16 +167,29 @@ def series_message(info: SeriesInfo) -> reading_pb2.Series:
 
 
 def key_value_message(record: KeyRecord | KeyEvent) -> key_value_pb2.KeyValue:
-    return key_value_pb2.KeyValue(
-        key=record.key,
-        value=record.value,
-        create_revision=record.create_revision,
-        mod_revision=record.mod_revision,
-        version=record.version,
-        ttl_seconds=record.ttl_seconds,
-        changed_unix_nano=record.changed_unix_ns,
-        changed_by=record.changed_by,
-    )
+    message = key_value_pb2.KeyValue()
+    fill_key_value(message, record)
+    return message
+
+
+def fill_key_value(
+    message: key_value_pb2.KeyValue, record: KeyRecord | KeyEvent, value_bytes_max: int = 0
+) -> None:
+    """Set the fields of an empty message. Of a value above `value_bytes_max`, it gets only the size (0: no limit).
+
+    In a long list, that takes half the time of building each message and copying it into the response.
+    """
+    message.key = record.key
+    if 0 < value_bytes_max < len(record.value):
+        message.omitted_value_bytes = len(record.value)
+    else:
+        message.value = record.value
+    message.create_revision = record.create_revision
+    message.mod_revision = record.mod_revision
+    message.version = record.version
+    message.ttl_seconds = record.ttl_seconds
+    message.changed_unix_nano = record.changed_unix_ns
+    message.changed_by = record.changed_by
 
 
 def key_event_message(event: KeyEvent) -> key_value_pb2.KeyValueEvent:

@@ -11,7 +11,7 @@ from appliance.tsdb.series.capture import Found
 from appliance.util.batched import batched
 
 ITEMS_PER_MESSAGE: Final = 128
-"""The most series, keys or devices in one response. Even the largest must fit, as the assertion checks."""
+"""The most series or devices in one response. Even the largest must fit, as the assertion checks."""
 
 assert ITEMS_PER_MESSAGE * 66 * NAME_BYTES_MAX < MESSAGE_BYTES_MAX, "a series with all its labels"
 

@@ -15,8 +15,7 @@ import pytest
 from appliance.api import convert
 from appliance.api.services import key_value
 from appliance.api.services.key_value import KeyValueService
-from appliance.api.slices import ITEMS_PER_MESSAGE
-from appliance.limits import APPLY_BYTES_MAX, KIB
+from appliance.limits import APPLY_BYTES_MAX, KIB, MESSAGE_BYTES_MAX, VALUE_BYTES_MAX
 from appliance.model import ValueType
 from appliance.names.policies import Policy
 from appliance.node import yielding
@@ -134,7 +133,7 @@ async def test_keys_are_read_and_sent_a_slice_per_turn_and_show_one_moment(
     held.apply(*(put(name, b"1") for name in names))
     looks: Counter[int] = Counter()
     made: Counter[int] = Counter()
-    make = convert.key_value_message
+    fill = convert.fill_key_value
 
     class Reader(Everyone):
         def check_keys_read(self) -> Callable[[str], bool]:
@@ -146,12 +145,13 @@ async def test_keys_are_read_and_sent_a_slice_per_turn_and_show_one_moment(
 
     async def barrier(*_: object, **__: object) -> None: ...
 
-    def counting(record: KeyRecord) -> key_value_pb2.KeyValue:
+    def counting(*arguments: Any) -> None:
         made[turns.count] += 1
-        return make(record)
+        fill(*arguments)
 
     monkeypatch.setattr(key_value, "present_caller", Reader)
-    monkeypatch.setattr(convert, "key_value_message", counting)
+    monkeypatch.setattr(convert, "fill_key_value", counting)
+    monkeypatch.setattr(key_value, "KEYS_PER_MESSAGE", 100)
     service: Any = KeyValueService(cast(Any, SimpleNamespace(state=held.state, read_barrier=barrier)))
     request = key_value_pb2.ListRequest(limit=limit)
     responses = []
@@ -172,7 +172,7 @@ async def test_keys_are_read_and_sent_a_slice_per_turn_and_show_one_moment(
     assert {(response.index, response.term) for response in responses} == {(position.index, position.term)}
     assert max(looks.values()) <= CAPTURED_PER_STEP
     assert sum(looks.values()) == (2 * CAPTURED_PER_STEP if limit else SERIES)
-    assert max(made.values()) <= ITEMS_PER_MESSAGE + 1
+    assert max(made.values()) <= 100
     turns.close()
 
 
@@ -334,3 +334,10 @@ def test_long_turns_are_counted_and_the_longest_is_forgotten_after_two_minutes()
     now += PERIOD_NS
     assert turns.longest_ns() == {"cycle": 0, "result": 0, "lag": 0}
     assert turns.long_counts == {"lag": 1}
+
+
+def test_the_largest_values_of_a_list_fit_into_its_responses() -> None:
+    records = [KeyRecord(f"k{number}", bytes(VALUE_BYTES_MAX), 1, 1, 1) for number in range(40)]
+    groups = list(key_value._in_responses(records))
+    assert [record for group in groups for record in group] == records
+    assert max(map(len, groups)) * VALUE_BYTES_MAX <= MESSAGE_BYTES_MAX // 2

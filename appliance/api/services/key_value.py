@@ -5,16 +5,14 @@ Invariant: validation happens before the node is asked for anything. Loop thread
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-
-from msgspec.structs import replace
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from typing import Final
 
 from appliance.api import convert, validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, read_barrier
-from appliance.api.columns import grouped
+from appliance.api.columns import MESSAGE_BYTES_TARGET, grouped
 from appliance.api.key_changes import KeyChanges
-from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.watching import FanOut, KeyFilter, run_watch
 from appliance.errors import InvalidArgument, NotFound
 from appliance.node.reads.scan import capture
@@ -24,6 +22,9 @@ from appliance.state.keys import check_counts
 from appliance.state.results import KeyRecord
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
+
+KEYS_PER_MESSAGE: Final = 512
+"""The most keys in one response of a list. They take about a millisecond, and sending a message a tenth of that."""
 
 
 class KeyValueService(Service):
@@ -111,13 +112,12 @@ class KeyValueService(Service):
         position = self._node.state.position
         keys = self._node.state.begin_keys(prefix, request.limit, is_visible)
         await capture(keys)
-        is_empty = True
-        listed = (_listed(record, request.value_bytes_max) for record in keys.results())
-        for group in grouped(listed, ITEMS_PER_MESSAGE):
-            is_empty = False
-            yield key_value_pb2.ListResponse(key_values=group, index=position.index, term=position.term)
-        if is_empty:
-            yield key_value_pb2.ListResponse(index=position.index, term=position.term)
+        for records in _in_responses(keys.results()):
+            response = key_value_pb2.ListResponse(index=position.index, term=position.term)
+            add, value_bytes_max = response.key_values.add, request.value_bytes_max
+            for record in records:
+                convert.fill_key_value(add(), record, value_bytes_max)
+            yield response
 
     async def Watch(self, request: key_value_pb2.KeyValueServiceWatchRequest, context: Context) -> None:
         is_wanted = visible_key_filter(request)
@@ -154,12 +154,17 @@ def _validated(request: key_value_pb2.TransactRequest) -> command_pb2.TransactKe
     return transaction
 
 
-def _listed(record: KeyRecord, value_bytes_max: int) -> key_value_pb2.KeyValue:
-    if not value_bytes_max or len(record.value) <= value_bytes_max:
-        return convert.key_value_message(record)
-    message = convert.key_value_message(replace(record, value=b""))
-    message.omitted_value_bytes = len(record.value)
-    return message
+def _in_responses(records: Iterable[KeyRecord]) -> Iterator[list[KeyRecord]]:
+    """Split the records into those of each response. There is always one, which tells the position."""
+    group: list[KeyRecord] = []
+    value_bytes = 0
+    for record in records:
+        if len(group) == KEYS_PER_MESSAGE or value_bytes >= MESSAGE_BYTES_TARGET:
+            yield group
+            group, value_bytes = [], 0
+        group.append(record)
+        value_bytes += len(record.value)
+    yield group
 
 
 def key_filter(request: key_value_pb2.KeyValueServiceWatchRequest) -> KeyFilter:

@@ -191,7 +191,7 @@ class TokenCaller:
     def check_keys_read(self) -> Callable[[str], bool] | None:
         if not self.record.key_read:
             raise self._denied("read keys", "--key-read", (), "*")
-        return self._key_read
+        return None if "*" in self.record.key_read else self._key_read
 
     def _denied(self, what: str, option: str, globs: Sequence[str], wanted: str) -> PermissionDenied:
         has = " ".join(f"{option} {glob!r}" for glob in globs) or f"no {option}"

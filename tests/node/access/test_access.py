@@ -190,9 +190,10 @@ def test_keys_have_globs_of_their_own() -> None:
     with pytest.raises(PermissionDenied, match="door"):
         both.check_key_write("door")
     both.check_key_read("door")
-    is_visible = both.check_keys_read()
+    assert both.check_keys_read() is None
+    is_visible = caller(key_read=("do*",)).check_keys_read()
     assert is_visible is not None
-    assert is_visible("door")
+    assert (is_visible("door"), is_visible("heating/target")) == (True, False)
 
 
 def test_a_request_above_the_rate_is_refused_with_a_retry_delay() -> None:
