@@ -6,6 +6,8 @@ from typing import Final
 
 from appliance import limits
 from appliance.api.calls import REQUEST_BYTES_MAX
+from appliance.api.connections import CONNECTIONS_MAX, IDLE_MS
+from appliance.api.server import UNREAD_CALLS_MAX
 from appliance.config.load import Config
 from appliance.mqtt.broker.server.strangers import STRANGERS_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
@@ -100,6 +102,12 @@ ROWS: Final = (
     (
         "Topics that feed series, kept for [limited MQTT users](mqtt.md#the-series-of-a-limited-user)",
         f"{size(limits.FEEDS_BYTES_MAX)}. A series counts {limits.FEED_OVERHEAD_BYTES} bytes more than its names",
+    ),
+    (
+        "Connections by gRPC",
+        f"{CONNECTIONS_MAX:,} to each node. The node closes further ones, and reports "
+        f"[the problem](problems.md) `connection_limit`. It closes a connection after {IDLE_MS // 60_000} minutes "
+        f"without a call. Up to {UNREAD_CALLS_MAX:,} calls may wait for a busy node, and gRPC cancels further ones",
     ),
     (
         "One message by gRPC",

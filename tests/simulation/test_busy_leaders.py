@@ -2,6 +2,7 @@
 
 import pytest
 
+from appliance.consensus.events import ConsensusEvent
 from appliance.consensus.slow_link import SlowLink
 from appliance.node.status.leader_problems import slow_disk_problem
 from tests.simulation.node import Machine
@@ -23,7 +24,7 @@ def record_reasons(s: Stage) -> set[object]:
     """Return a set that gets the reason whenever a leader gives way."""
     reasons: set[object] = set()
 
-    def note(event) -> None:
+    def note(event: ConsensusEvent) -> None:
         if event.kind in ("asked_to_take_over", "stepped_down"):
             reasons.add(dict(event.attributes)["reason"])
 
