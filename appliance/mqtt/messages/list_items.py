@@ -20,9 +20,11 @@ from msgspec.structs import replace
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.devices import name_text
 from appliance.mqtt.messages.leaves import (
+    NUMBER,
     VALUE_KEYS,
     Leaf,
     leaves_of,
+    number_of,
     plain_key,
     positions_of,
     quality_of,
@@ -41,18 +43,42 @@ PATHS_MAX: Final = 32
 """The values of an item that are searched for a stored series. The bound keeps the cost of nested lists linear."""
 
 _DEVICE_KEYS: Final = (
-    "devicename", "deviceid", "device", "sensorname", "sensorid", "sensor", "serialnumber", "serial", "sn", "mac",
-    "address", "addr",
-)  # fmt: skip
+    "devicename",
+    "deviceid",
+    "device",
+    "serialnumber",
+    "serial",
+    "sn",
+    "mac",
+    "address",
+    "addr",
+)
+_SENSOR_KEYS: Final = ("sensorname", "sensorid", "sensor")
 _NAME_KEYS: Final = (
-    "name", "n", "tagname", "tag", "tagid", "resourcename", "nodeid", "key", "metric", "measurement", "parameter",
-    "variable", "register", "label",
-)  # fmt: skip
+    "name",
+    "n",
+    "tagname",
+    "tag",
+    "tagid",
+    "resourcename",
+    "nodeid",
+    "key",
+    "register",
+    "label",
+)
+_QUANTITY_KEYS: Final = ("metric", "measurement", "parameter", "variable")
 _CHANNEL_KEYS: Final = ("channel", "ch")
 _KIND_KEYS: Final = ("type", "measurementid")
 """The keys that give the parts of a name, as `plain_key` spells them. The first of each group counts."""
 
-_KNOWN_KEYS: Final = frozenset((*_DEVICE_KEYS, *_NAME_KEYS, *_KIND_KEYS, "id"))
+_KNOWN_KEYS: Final = frozenset((*_DEVICE_KEYS, *_SENSOR_KEYS, *_NAME_KEYS, *_KIND_KEYS, "id"))
+_NUMBER_KEYS: Final = frozenset(("n", *_QUANTITY_KEYS))
+"""A number at one of these is a reading, such as a count of samples, unless the item has a key for its value."""
+
+_NAMING_KEYS: Final = _KNOWN_KEYS | _NUMBER_KEYS | {*_CHANNEL_KEYS}
+_DATA_TYPE: Final = re.compile(
+    r"(u?int|float)\d*|integer|long|double|number|bool(ean)?|string", re.IGNORECASE
+)
 _TIME_KEYS: Final = (*dict.fromkeys(map(plain_key, TIME_KEYS)), "t", "origin", "datetime", "date")
 
 _ID_KEY: Final = re.compile(r"(?:[_-]ids?|I[dD]s?)\Z")
@@ -104,7 +130,7 @@ class ListItems:
         """The values to store for NAME_METRIC."""
 
         self.has_found = False
-        """Whether an item had a name or a time."""
+        """Whether an item had a time or a key for a name, so that its series may depend on its numbers."""
 
     def leaves(self, parent: Leaf, base: Leaf | None = None) -> Iterator[Leaf | None]:
         """Yield the items of the list at `parent`, each at its path and with its time, and None between steps.
@@ -141,8 +167,9 @@ class ListItems:
             _ID_KEY.search(key[-4:]) and plain_key(key) not in _KNOWN_KEYS for key, _ in members
         )
         may_be_numbered = bool(time.keys or time.unusable) and quality is None
-        parts = _name_parts(content, has_other_id=has_other_id, may_be_numbered=may_be_numbered)
-        self.has_found |= bool(parts or time.keys or bases)
+        undated = {key: value for key, value in content.items() if key not in time.keys}
+        parts = _name_parts(undated, has_other_id=has_other_id, may_be_numbered=may_be_numbered)
+        self.has_found |= bool(time.keys or bases) or not _NAMING_KEYS.isdisjoint(content)
         used = {*parts, *time.keys, plain_key(quality[0]) if quality and parts else None}
         return _Item(
             position,
@@ -201,21 +228,32 @@ def _flattened(parent: Leaf) -> Iterator[Leaf]:
 
 
 def _name_parts(content: dict[str, object], *, has_other_id: bool, may_be_numbered: bool) -> dict[str, str]:
-    """Return the parts of an item's name by their keys: its device, its channel, and its name, or else id and kind.
+    """Return the parts of an item's name by their keys: its device, sensor and channel, its name or id, and its kind.
 
     has_other_id: an unknown key may tell it from the others, so an id, a channel or a kind is no name by itself.
     may_be_numbered: it may be a row of a buffer, whose id is new each time.
     """
+    has_value = not VALUE_KEYS.isdisjoint(content)
+    has_other_members = bool(content.keys() - _KNOWN_KEYS - {*TIME_KEYS})
+
+    def is_reading(key: str, text: str) -> bool:
+        may_number_it = has_other_members and key not in _NUMBER_KEYS and "." not in text
+        return not (has_value or may_number_it) and NUMBER.fullmatch(text) is not None
 
     def first(keys: tuple[str, ...]) -> dict[str, str]:
-        return next(({key: text} for key in keys if key in content and (text := name_text(content[key]))), {})
+        texts = ((key, name_text(content[key])) for key in keys if key in content)
+        return next(({key: text} for key, text in texts if text and not is_reading(key, text)), {})
 
-    device, name, own_id = first(_DEVICE_KEYS), first(_NAME_KEYS), first(("id",))
+    device, name = first(_DEVICE_KEYS) | first(_SENSOR_KEYS), first(_NAME_KEYS) | first(_QUANTITY_KEYS)
+    own_id, kind = first(("id",)), first(_KIND_KEYS)
     if own_id and may_be_numbered and _SERIAL.search(own_id["id"]):
         own_id, has_other_id = {}, True
     if has_other_id and not (device or name):
         return {}
-    return device | first(_CHANNEL_KEYS) | (name or own_id | first(_KIND_KEYS))
+    if name and (not has_value or any(map(_DATA_TYPE.fullmatch, kind.values()))):
+        # After a name, a kind is needed only to say what the one value measures.
+        kind = {}
+    return device | first(_CHANNEL_KEYS) | (name or own_id) | kind
 
 
 def _tell_apart(group: list[_Item]) -> None:
@@ -226,11 +264,25 @@ def _tell_apart(group: list[_Item]) -> None:
     is_forecast = any(item.is_ahead for item in group)
     is_simultaneous = all(item.time_ns == first.time_ns for item in group)
     is_repeat = first.is_unique and first.time_ns is not None
-    if is_forecast or (is_simultaneous and not is_repeat and _have_common_path(first, group[1])):
+    are_channels = is_simultaneous and not is_repeat and _have_common_path(first, group[1])
+    if is_forecast or are_channels or _differ_at_one_time(group):
         for index, item in enumerate(group):
             item.name = item.name and f"{item.name}.{index}"
             item.is_row = False
             item.time_ns = None if is_forecast else item.time_ns
+
+
+def _differ_at_one_time(group: list[_Item]) -> bool:
+    """Return whether two items of one time have different texts at a key, such as `room` or `phase`."""
+    texts: dict[tuple[int | None, str], str] = {}
+    return any(
+        texts.setdefault((item.time_ns, key), value) != value
+        and plain_key(key) not in VALUE_KEYS
+        and number_of(value) is None
+        for item in group
+        for key, value in item.members
+        if isinstance(value, str)
+    )
 
 
 def _have_common_path(*items: _Item) -> bool:

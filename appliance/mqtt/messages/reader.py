@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from appliance.ingest import left_out
@@ -144,6 +145,9 @@ class MessageReader:
         self._unusable_times: dict[str, str] = {}
         self._texts: list[Leaf] = []
         self._optional_texts: list[Leaf] = []
+        self._dated_texts: dict[str, list[Leaf]] = {}
+        """The further rows of each collected text that lies in a buffer, by its path. They make no series."""
+
         self.found = ParsedMessage()
 
     def read(self) -> Steps[None]:
@@ -299,6 +303,7 @@ class MessageReader:
         required, optional = numbers.required, numbers.optional
         self._texts = []
         self._optional_texts = []
+        self._dated_texts = {}
         self._listed_senders = []
         self.items.position_names.clear()
         dated_paths: set[str] = set()
@@ -369,8 +374,12 @@ class MessageReader:
         Beyond TEXTS_MAX it is only counted, and refuses no message.
         """
         kept = self._optional_texts if leaf.is_optional else self._texts
-        if len(kept) < TEXTS_MAX:
+        if leaf.time_ns and leaf.path in self._dated_texts:
+            self._dated_texts[leaf.path].append(leaf)
+        elif len(kept) < TEXTS_MAX:
             kept.append(leaf)
+            if leaf.time_ns:
+                self._dated_texts[leaf.path] = []
         else:
             self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
 
@@ -399,13 +408,15 @@ class MessageReader:
             if count % ITEMS_PER_STEP == 0:
                 yield
         texts: dict[_Place, Value] = {}
-        for leaf in self._texts + self._optional_texts:
-            if len(texts) >= TEXTS_MAX:
+        paths: set[str] = set()
+        for leaf in chain(self._texts, self._optional_texts, *self._dated_texts.values()):
+            if len(paths) >= TEXTS_MAX and leaf.path not in paths:
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
             elif remark := self._why_no_text(series := leaf.series, leaf):
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
             else:
                 self._keep(texts, leaf, Value(series, str(leaf.value), leaf.time_ns or time_ns))
+                paths.add(leaf.path)
             yield
         self.found.values += [*numbers.values(), *texts.values()]
         if numbers or texts:

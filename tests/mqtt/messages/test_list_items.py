@@ -76,6 +76,26 @@ NAMED_OR_DATED = {
     ),
     "quality outside a list": ({"x": {"value": None, "quality": "Bad_Timeout"}}, ["x.value=nan"]),
     "the quality of air": ([{"name": "x", "co2": 1500, "quality": "bad"}], ["x.co2=1500"]),
+    "a measurement that is the value": (
+        [{"sensor": "x", "measurement": 21}, {"type": "t", "measurement": "2.5"}],
+        ["x.measurement=21", "t.measurement=2.5"],
+    ),
+    "a count of samples": ([{"ts": S - 1, "n": 12, "mean": 3}], ["n=12 1s", "mean=3 1s"]),
+    "a raw value alone": ([{"ts": S - 1, "sensor": 512}], ["sensor=512 1s"]),
+    "a fraction": ([{"ts": S - 1, "sensor": 2.5, "volt": 3}], ["sensor=2.5 1s", "volt=3 1s"]),
+    "a numbered parameter": ([{"parameter": 12, "value": 3}], ["parameter=12=3"]),
+    "a sensor of a device": ([{"device": "x", "sensor": "t", "value": 1}], ["x.t=1"]),
+    "name and metric": ([{"name": "x", "metric": "t", "value": 1}], ["x.t=1"]),
+    "name and kind": (
+        [{"name": "x", "type": "t", "value": 1}, {"name": "y", "type": "UInt16", "value": 2}], ["x.t=1", "y=2"]
+    ),
+    "one name with two phases": (
+        [{"name": "x", "phase": f"L{n}", "value": n, "ts": S} for n in (1, 2)], ["x.0=1 0s", "x.1=2 0s"]
+    ),
+    "two rows in one second": (
+        [{"ts": S - 1, "on": "ON"}, {"ts": S - 1, "on": "OFF"}, {"ts": S, "on": "ON"}],
+        ["on=1 1s", "on=0 1s", "on=1 0s"],
+    ),
     "reactive power": ([{"name": "L1", "v": 230, "q": 0}], ["L1=230", "L1.q=0"]),
 }  # fmt: skip
 
@@ -84,6 +104,10 @@ BY_POSITION = {
     "channels with one time": (
         [{"x": 1, "date": f"{S}"}, {"x": 2, "date": f"{S}"}],
         ["0.x=1 0s", "1.x=2 0s"],
+    ),
+    "rows of several rooms": (
+        [{"room": room, "x": age, "date": f"{S - age}"} for age in (2, 1) for room in "yz"],
+        ["0.x=2 2s", "1.x=2 2s", "2.x=1 1s", "3.x=1 1s"],
     ),
     "a forecast": ([{"x": 1, "date": f"{S - 60}"}, {"x": 2, "date": f"{S + 3_600}"}], ["0.x=1", "1.x=2"]),
     "gateways": ([{"gatewayId": "ab", "channel": 3}], ["0.channel=3"]),
@@ -108,6 +132,13 @@ async def test_a_long_buffer_joins_the_series_of_single_messages_and_counts_once
     await house.send(("pump", rows[::-1]))
     assert list(house.node.state.series_names()) == [("pump", "bar")]
     assert await house.node.readings("pump", "bar") == {row["ts"] * 10**9: row["bar"] for row in rows}
+
+
+async def test_a_long_buffer_keeps_all_its_texts(house) -> None:
+    rows = [{"ts": S - age} | dict.fromkeys("abcdefghij", "x") for age in range(450, 0, -1)]
+    await house.send((CONFIG, {"stat_t": "pump", "json_attr_t": "pump"}), ("pump", rows))
+    counts = [series.reading_count for series in house.node.state.series("pump", "*", include_text=True)]
+    assert counts == [len(rows)] * 10
 
 
 async def test_a_repeated_value_of_bad_quality_counts_once(house) -> None:
