@@ -16,6 +16,8 @@ from appliance.model import ValueType
 from appliance.names.buckets import Bucket, Separated, prefix_of, prefixed
 from appliance.names.origins import FieldType
 from appliance.names.roll_ups import is_roll_up
+from appliance.names.spelling import composed
+from appliance.names.twins import twin_of, writer_of
 from appliance.tools.importer.conflicts import Conflicts, Trace, numbers_differ
 from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
 from appliance.tools.importer.readings import Readings
@@ -91,17 +93,32 @@ class CollectedSeries(Struct):
         return f"{self.sensor} {self.metric}{' (text)' if self.is_text else ''}"
 
 
+class Databases(Struct, frozen=True):
+    """What a cluster keeps apart: the separated databases, and the sensor and metric of each twin."""
+
+    separated: Separated = {}
+    twins: frozenset[tuple[str, str]] = frozenset()
+
+    def sensor_for(self, bucket: Bucket, sensor: str, metric: str) -> str:
+        """Return the sensor of the bucket's twin of a series, or `sensor` if it has none."""
+        twin = twin_of(composed(sensor), writer_of(bucket))
+        return twin if (twin, composed(metric)) in self.twins else sensor
+
+
 class Collected:
     """The buffer of an import: all readings parsed so far, and the list of their series."""
 
     def __init__(
-        self, prefix: str = "", start_unix_nano: int | None = None, separated: Callable[[], Separated] = dict
+        self,
+        prefix: str = "",
+        start_unix_nano: int | None = None,
+        databases: Callable[[], Databases] = Databases,
     ) -> None:
         """`prefix` is put before every sensor name. Readings before `start_unix_nano` are skipped.
 
-        `separated` asks the cluster, so only sources that name a database call it.
+        `databases` asks the cluster, so only sources that name a database call it.
         """
-        self.separated = separated
+        self.databases = databases
         self.prefix = prefix
         self.start_unix_nano = start_unix_nano
         self.series: list[CollectedSeries] = []
@@ -163,13 +180,16 @@ class Collected:
         return number
 
     def prefix_of(self, bucket: Bucket) -> str:
-        return self.prefix or (prefix_of(self.separated(), bucket) if bucket.database else "")
+        return self.prefix or (prefix_of(self.databases().separated, bucket) if bucket.database else "")
 
     def field_index(self, named: Field, bucket: Bucket, last_ns: int) -> int:
         """Return the index of the series of a line's field, and note its origin. `last_ns` is its newest time."""
         (sensor, metric), origin = named
         prefix = self.prefix_of(bucket)
-        number = self._index_of(prefixed(prefix, sensor), metric, origin[0] == FieldType.STRING)
+        sensor = prefixed(prefix, sensor)
+        if bucket.database:
+            sensor = self.databases().sensor_for(bucket, sensor, metric)
+        number = self._index_of(sensor, metric, origin[0] == FieldType.STRING)
         series = self.series[number]
         if self.start_unix_nano is None or last_ns >= self.start_unix_nano:
             series.prefix = prefix

@@ -13,10 +13,9 @@ from msgspec import Struct
 from appliance.cli.common import note
 from appliance.cli.data.importing.channels import Parsed, resolving_channels
 from appliance.cli.data.importing.source import OpenFile, OpenSource, read_source, source_name
-from appliance.names.buckets import Separated
 from appliance.tools.importer.advice import Outcome, advise, advise_keeping_all
 from appliance.tools.importer.bad_cells import LISTED_MAX
-from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.collected import Collected, Databases
 from appliance.tools.importer.conflict_check import Conflicting, check_conflicts
 from appliance.tools.importer.refusal import FileRefused, Remedy
 from appliance.tools.importer.table.options import ImportOptions
@@ -30,7 +29,7 @@ class Adviser(Struct, frozen=True):
     prefix: str
     start_unix_nano: int | None
     policy: str
-    separated: Callable[[], Separated] = dict
+    databases: Callable[[], Databases] = Databases
 
     @contextmanager
     def advising(self, sources: Sequence[OpenSource], *, is_alone: bool) -> Iterator[None]:
@@ -63,7 +62,7 @@ class Adviser(Struct, frozen=True):
     def _collecting(self) -> Iterator[Collected]:
         # Hide the progress bars, which go to stderr.
         with (
-            closing(Collected(self.prefix, self.start_unix_nano, self.separated)) as collected,
+            closing(Collected(self.prefix, self.start_unix_nano, self.databases)) as collected,
             redirect_stderr(io.StringIO()),
         ):
             yield collected

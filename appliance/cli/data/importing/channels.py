@@ -38,7 +38,7 @@ def resolving_channels(first: Parsed, sources: Sequence[OpenSource], policy: str
         yield first._replace(has_slips=are_slips_of_channels(before))
         return
     options = replace(first.options, noted_times=first.options.noted_times | noted)
-    with closing(Collected(before.prefix, before.start_unix_nano, before.separated)) as collected:
+    with closing(Collected(before.prefix, before.start_unix_nano, before.databases)) as collected:
         try:
             second = Parsed(
                 collected, [read_source(source, collected, options, policy) for source in sources], options

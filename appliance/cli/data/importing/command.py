@@ -39,10 +39,9 @@ from appliance.cli.questions import confirm
 from appliance.cli.retention_warning import KeepTimes
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
-from appliance.names.buckets import Separated
 from appliance.names.roll_ups import format_width
 from appliance.rpc.methods import LIST_POLICIES
-from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.collected import Collected, Databases
 from appliance.tools.importer.conflict_check import (
     Conflicting,
     are_corrections,
@@ -53,7 +52,7 @@ from appliance.tools.importer.home_assistant_meters import correct_jumps
 from appliance.tools.importer.origins import (
     describe_buckets,
     has_shared_series,
-    read_separated,
+    read_databases,
     write_origins,
 )
 from appliance.tools.importer.refusal import FileRefused, listed
@@ -141,7 +140,7 @@ def import_files(
     # Fail before a long file is read. main says which argument is not UTF-8.
     f"{sensor}{metric}{prefix}".encode()
     options = ImportOptions(sensor=sensor, metric=metric, **decisions)
-    separated = cache(partial(_separated, connection, dry_run=dry_run))
+    databases = cache(partial(_databases, connection, dry_run=dry_run))
     with ExitStack() as copies:
         # Standard input can be copied only once.
         source_at = cache(lambda index: copies.enter_context(open_source(files[index])))
@@ -149,7 +148,7 @@ def import_files(
         zones: dict[int, Zone] = {}
         warning = ""
         while True:
-            with closing(Collected(prefix, start, separated)) as collected:
+            with closing(Collected(prefix, start, databases)) as collected:
                 try:
                     sources, parsed = _parse_files(command, collected, options, zones)
                     if answers := _ask_zones(files, parsed):
@@ -296,7 +295,7 @@ def _parse_files(
 
 
 def _adviser(collected: Collected, options: ImportOptions, policy: str) -> Adviser:
-    return Adviser(options, collected.prefix, collected.start_unix_nano, policy, collected.separated)
+    return Adviser(options, collected.prefix, collected.start_unix_nano, policy, collected.databases)
 
 
 def _require_only_backups(summaries: Sequence[SourceSummary]) -> None:
@@ -420,15 +419,15 @@ def _echo_lines(lines: Iterable[str], *, err: bool = True) -> None:
         click.echo(line, err=err)
 
 
-def _separated(connection: Connection, *, dry_run: bool) -> Separated:
+def _databases(connection: Connection, *, dry_run: bool) -> Databases:
     """Fetch the databases that are kept apart. A dry run needs no cluster."""
     try:
-        return read_separated(connection)
+        return read_databases(connection)
     except RaftberryError:
         if not dry_run:
             raise
         note("the cluster was not reached, so this dry run keeps no database apart")
-        return {}
+        return Databases()
 
 
 def _check_roll_ups(connection: Connection, collected: Collected, writer: ImportWriter) -> RollUpCheck | None:
