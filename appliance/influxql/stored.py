@@ -28,6 +28,7 @@ from appliance.influxql.planning import TYPES, Plan
 from appliance.influxql.results import batches_of
 from appliance.model import ValueType
 from appliance.names.from_tags import metric_name
+from appliance.names.twins import split_twin
 from appliance.tsdb.index.sources import FieldSource
 from appliance.tsdb.selector import TagCondition
 
@@ -440,7 +441,7 @@ class _Rows:
         self._condition = condition
         self._workspace = workspace
         self._series = series
-        keys = [(group, *_row_key(source)) for group, source in zip(groups.tolist(), series, strict=True)]
+        keys = [(group, *key) for group, key in zip(groups.tolist(), _row_keys(series), strict=True)]
         numbers = {key: number for number, key in enumerate(sorted(set(keys)))}
         self.sensors = np.array([numbers[key] for key in keys])
         """For each series, a number for its sensor in its group."""
@@ -503,9 +504,23 @@ class _Rows:
         return self._tags[tag]
 
 
-def _row_key(source: FieldSource) -> tuple[str, bool]:
+def _row_keys(series: list[FieldSource]) -> Iterator[tuple[str, bool]]:
+    """Yield the row key of each series. A twin joins its original's row, unless that would have a field twice."""
+    sensors = [source.sensor for source in series]
+    originals = [split_twin(sensor)[0] for sensor in sensors]
+    owners: dict[tuple[str, str], str] = {}
+    contested = {
+        original
+        for source, sensor, original in zip(series, sensors, originals, strict=True)
+        if owners.setdefault((original, source.field), sensor) != sensor
+    }
+    for source, sensor, original in zip(series, sensors, originals, strict=True):
+        yield _row_key(sensor if original in contested else original, source)
+
+
+def _row_key(sensor: str, source: FieldSource) -> tuple[str, bool]:
     """Return what the series of one row share. `a v=1` and `a,item=a v=1` have one sensor, but are two rows."""
-    sensor, field = source.sensor, source.field
+    field = source.field
     # A separate database's prefix may come before the measurement.
     return sensor, sensor.endswith(source.measurement) and source.metric not in (field, metric_name(field))
 
