@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta, tzinfo
+from itertools import takewhile
 from typing import Final
 
 import numpy as np
@@ -60,7 +61,7 @@ def local_times(times_unix_nano: Times, *, zone: tzinfo, decimal: str) -> Cells:
     """Format rising times as local time to the millisecond, without a zone: spreadsheets recognise no other form.
 
     A time in the second pass of the hour that repeats in autumn gets its UTC offset, unless the row order reveals the
-    pass.
+    pass. If the times begin in that hour, all of its times get their offset.
     """
     quarters, counts = _runs(times_unix_nano // QUARTER_NS)
     indexes = np.arange(len(quarters)).repeat(counts)
@@ -70,9 +71,15 @@ def local_times(times_unix_nano: Times, *, zone: tzinfo, decimal: str) -> Cells:
     offsets = [(timestamp.utcoffset() or timedelta()) // timedelta(milliseconds=1) for timestamp in moments]
     local = times_unix_nano // MILLISECOND_NS + np.array(offsets, np.int64)[indexes]
     cells = _to_the_millisecond(local, " ", decimal).view(_TEXT)
-    for index in _ambiguous(local, np.array([timestamp.fold for timestamp in moments], np.bool_)[indexes]):
+    opening_count = int(counts[: len(list(takewhile(_is_repeated, moments)))].sum())
+    is_second = np.array([timestamp.fold for timestamp in moments], np.bool_)[indexes]
+    for index in {*range(opening_count), *_ambiguous(local, is_second)}:
         cells[index] += f"{moments[indexes[index]]:%z}".encode()
     return _narrowed(cells)
+
+
+def _is_repeated(moment: datetime) -> bool:
+    return moment.replace(fold=0).utcoffset() != moment.replace(fold=1).utcoffset()
 
 
 def _ambiguous(local_ms: NDArray[np.int64], is_second: NDArray[np.bool_]) -> Iterator[int]:

@@ -40,7 +40,7 @@ _WORDS: Final = {
     "p": r"(?P<half>[AaPp])\.?[Mm]\.?",
     "z": r"(?P<zone>Z|(?P<sign>[-+])(?P<h>00)(?::?(?P<n>00))?)",
     # Other abbreviations are not unique: CST is in America and in China. --timezone says which zone is meant.
-    "Z": r"(?:(?P<utc>UTC|GMT)|[A-Za-z]{2,5})",
+    "Z": r"(?:(?P<utc>UTC|GMT)|(?P<word>[A-Za-z]{2,5}))",
 }
 
 _SYNONYMS: Final = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -27,9 +27,13 @@ from appliance.tools.importer.table.short_rows import ShortRows
 from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.table.time_plan import is_no_reading
+from appliance.tools.importer.table.zones import FirstPass
 from appliance.util.plural import counted
 
 _BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
+
+FirstPasses = Mapping[tuple[int, ...], Mapping[int, FirstPass]]
+"""For the columns of a time, how to read the sources that begin in a repeated hour."""
 
 
 class FileImport(NamedTuple):
@@ -40,6 +44,7 @@ class FileImport(NamedTuple):
     collected: Collected
     bad: BadCells
     origins: Origins
+    first_passes: FirstPasses
 
 
 class Converter:
@@ -47,12 +52,12 @@ class Converter:
 
     def __init__(self, plan: TablePlan, file: FileImport, bad_times: BadCells | None = None) -> None:
         """Prepare to convert one table. `bad_times` takes its unreadable times in place of `file.bad`."""
-        options, file_sensor, collected, bad, origins = file
+        options, file_sensor, collected, bad, origins, first_passes = file
         self.plan = plan
         self.row_count = 0
         self.bad = bad
         self.is_doubtful = False
-        """Whether `finish` has found that a series may mix devices."""
+        """Whether `finish` has found that a series may mix devices, or get wrong times."""
 
         self._options = options
         self._collected = collected
@@ -71,7 +76,11 @@ class Converter:
         self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
         self._times = RowTimes(
-            plan.times, column_label(names or "of times"), bad_times or bad, self._is_blank
+            plan.times,
+            column_label(names or "of times"),
+            bad_times or bad,
+            self._is_blank,
+            first_passes=first_passes.get(plan.times.columns),
         )
 
     def add(self, block: Block) -> None:
@@ -168,12 +177,15 @@ class Converter:
     def zone_doubts(self) -> list[ZoneDoubt]:
         return [doubt] if (doubt := self._times.zone_check.doubt) else []
 
+    def first_passes(self) -> FirstPasses:
+        return {self.plan.times.columns: found} if (found := self._times.first_passes()) else {}
+
     def finish(self) -> tuple[str, ...]:
         """Run the checks that need all rows, and return notes for the user, some of them "". Raises FileRefused."""
-        mixed = self._devices.finish()
-        self.is_doubtful = bool(mixed)
+        warnings = (*self._devices.finish(), *self._times.warnings())
+        self.is_doubtful = bool(warnings)
         return (
-            *mixed,
+            *warnings,
             self._sources.check_spans(),
             self._short_rows.note(),
             self._times.bare_date_note() if self.plan.layout.form is TableForm.OTHER else "",
@@ -223,6 +235,9 @@ class ChannelConverter:
 
     def zone_doubts(self) -> list[ZoneDoubt]:
         return [doubt for converter in self._converters for doubt in converter.zone_doubts()]
+
+    def first_passes(self) -> FirstPasses:
+        return {key: found for each in self._converters for key, found in each.first_passes().items()}
 
     def finish(self) -> Iterator[str]:
         for converter in self._converters:

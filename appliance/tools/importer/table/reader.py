@@ -32,7 +32,7 @@ from appliance.tools.importer.refusal import (
 from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.channels.by_header import FoundTables, UnfitTimes
 from appliance.tools.importer.table.columns import check_named_columns
-from appliance.tools.importer.table.conversion import ChannelConverter, Converter, FileImport
+from appliance.tools.importer.table.conversion import ChannelConverter, Converter, FileImport, FirstPasses
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
 from appliance.tools.importer.table.layout import (
     Layout,
@@ -214,10 +214,10 @@ def _read_whole_lines(source: _TableFile, collected: Collected) -> TableReport:
 class _Conversion:
     """Converts the tables of a file, each by its own plan."""
 
-    def __init__(self, source: _TableFile, collected: Collected) -> None:
+    def __init__(self, source: _TableFile, collected: Collected, first_passes: FirstPasses) -> None:
         self.converters: dict[Layout, Converter | ChannelConverter] = {}
         self.bad = BadCells(skips=source.options.skips_bad_cells)
-        self._file = FileImport(source.options, source.file_sensor, collected, self.bad, origins={})
+        self._file = FileImport(source.options, source.file_sensor, collected, self.bad, {}, first_passes)
         self._optional_names = source.optional_names
 
     def add(self, layout: Layout, block: Block, survey: Survey) -> None:
@@ -227,6 +227,9 @@ class _Conversion:
             self._optional_names.update(column.name for column in plan.columns.values if column.is_optional)
             self.converters[layout] = (ChannelConverter if plan.channels else Converter)(plan, self._file)
         self.converters[layout].add(block)
+
+    def first_passes(self) -> FirstPasses:
+        return {key: found for each in self.converters.values() for key, found in each.first_passes().items()}
 
 
 class _TableReader:
@@ -273,7 +276,7 @@ class _TableReader:
         if self._source.grid and first.header_width:
             # No separator can split a sheet's cell, and its header has empty cells without end.
             first = replace(first, header_width=sys.maxsize)
-        conversion = _Conversion(self._source, self._collected)
+        conversion = _Conversion(self._source, self._collected, {})
         plans, failure = self._read_speculatively(first, conversion)
         is_guess_right = all(
             plans[layout].reads_like(converter.plan) for layout, converter in conversion.converters.items()
@@ -281,10 +284,9 @@ class _TableReader:
         if failure and is_guess_right and failure[0] in conversion.converters:
             raise failure[1]
         if failure or not is_guess_right:
-            self._collected.undo_source()
-            conversion = _Conversion(self._source, self._collected)
-            for layout, block in self._blocks(first):
-                conversion.add(layout, block, self._surveys[layout])
+            conversion = self._convert_again(first, {})
+        if first_passes := conversion.first_passes():
+            conversion = self._convert_again(first, first_passes)
         converters = conversion.converters.values()
         notes = [first.note, self._cut_note, *(plan.note for plan in plans.values())]
         notes += [note for converter in converters for note in converter.finish()]
@@ -301,6 +303,13 @@ class _TableReader:
             any(plan.is_doubtful for plan in plans.values()) or any(one.is_doubtful for one in converters),
             tuple(doubt for converter in converters for doubt in converter.zone_doubts()),
         )
+
+    def _convert_again(self, first: Layout, first_passes: FirstPasses) -> _Conversion:
+        self._collected.undo_source()
+        conversion = _Conversion(self._source, self._collected, first_passes)
+        for layout, block in self._blocks(first):
+            conversion.add(layout, block, self._surveys[layout])
+        return conversion
 
     def _open(self) -> AbstractContextManager[OpenText]:
         return open_text(

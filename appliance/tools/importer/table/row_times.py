@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 import numpy as np
@@ -21,10 +21,10 @@ from appliance.tools.importer.table.number_times import (
     number_remedies,
     read_number_times,
 )
-from appliance.tools.importer.table.stated_zone import ZoneCheck
+from appliance.tools.importer.table.stated_zone import ClaimCheck, ZoneCheck, ZoneClaim, claim_of, wall_text
 from appliance.tools.importer.table.time_plan import END_TIMES, TimePlan
 from appliance.tools.importer.table.written_times import DATE_ORDERS, Times, is_date, read_times, time_shape
-from appliance.tools.importer.table.zones import WallClock, parse_zone, zone_remedies
+from appliance.tools.importer.table.zones import FirstPass, WallClock, parse_zone, zone_remedies
 from appliance.tools.importer.time_format import format_remedies, formatted_shape
 from appliance.util.plural import counted
 
@@ -68,6 +68,7 @@ class RowTimes:
         is_blank: Callable[[Block, int], bool] = lambda *_: False,
         *,
         may_have_remarks: bool = True,
+        first_passes: Mapping[int, FirstPass] | None = None,
     ) -> None:
         """`where` names the time column in error messages. `is_blank` tells whether a row has no values."""
         self._is_blank = is_blank
@@ -79,7 +80,8 @@ class RowTimes:
         self._plan = plan
         self._where = where
         self._bad = bad
-        self._clock = WallClock(plan.zone)
+        self._clock = WallClock(plan.zone, first_passes or {})
+        self._claim_check = ClaimCheck()
         self.zone_check = ZoneCheck(plan.abbreviation, assumes_utc=plan.assumes_utc)
 
     def read(self, block: Block, sources: NDArray[np.intp]) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
@@ -102,7 +104,10 @@ class RowTimes:
         is_good = np.zeros(len(cells.cells), np.bool_)
         is_wall = np.zeros(len(cells.cells), np.bool_)
         is_bare = np.zeros(len(cells.cells), np.bool_)
+        claimed: dict[ZoneClaim, NDArray[np.bool_]] = {}
         for group in group_by_shape(cells.cells):
+            if claim := self._claim_in(group.shape):
+                claimed.setdefault(claim, np.zeros_like(is_good))[group.positions] = True
             found, names_no_zone = self._read_group(group.shape, group.cells)
             if found is not None:
                 nano[group.positions] = found.nano
@@ -121,6 +126,8 @@ class RowTimes:
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
         self.zone_check.add(times[rows])
         if self._plan.counts_hours:
+            if claim := self._plan.overridden:
+                self._claim_check.add(claim, times[rows], self._clock.first_utc(times[rows]))
             times[rows] = self._add_hours(times[rows], rows, block)
         elif len(rows):
             # The end of a period is converted as its last nanosecond.
@@ -128,9 +135,56 @@ class RowTimes:
             times[rows] -= shift_ns
             is_valid[self._skipped_rows(times, rows, block)] = False
             rows = rows[is_valid[rows]]
-            times[rows] = self._clock.to_utc(times[rows], sources[rows], lambda row: block.filled(rows[row]))
-            times[rows] += shift_ns
+            claims = {claim: has_it[cells.rows[rows]] for claim, has_it in claimed.items()}
+            times[rows] = self._to_utc(times[rows], rows, sources, block, claims) + shift_ns
         return times, is_valid
+
+    def _claim_in(self, shape: str) -> ZoneClaim | None:
+        """Return the meanings of the abbreviation that %Z matches in cells of this shape."""
+        found = formatted_shape(shape, self._plan.time_format) if self._plan.time_format else None
+        return claim_of(shape[found.parts["word"]], self._where) if found and "word" in found.parts else None
+
+    def _to_utc(
+        self,
+        wall: NDArray[np.int64],
+        rows: NDArray[np.intp],
+        sources: NDArray[np.intp],
+        block: Block,
+        claims: dict[ZoneClaim, NDArray[np.bool_]],
+    ) -> NDArray[np.int64]:
+        """Convert the local times of `rows`, and compare the result with the zones that the file states.
+
+        claims: the abbreviations in the cells, each with a mask of its rows. They tell the pass of a repeated hour.
+        """
+        utc = np.zeros_like(wall)
+        is_told = np.zeros(len(wall), np.bool_)
+        for claim, has_it in claims.items():
+            for offset_ns in (zone.fixed_ns for zone in claim.zones if zone.fixed_ns is not None):
+                fits = has_it & self._clock.repeated(wall) & self._clock.has_offset(wall, offset_ns)
+                utc[fits] = wall[fits] - offset_ns
+                is_told |= fits
+        rest = rows[~is_told]
+        utc[~is_told] = self._clock.to_utc(wall[~is_told], sources[rest], lambda row: block.filled(rest[row]))
+        for claim, has_it in claims.items():
+            self._claim_check.add(claim, wall[has_it], utc[has_it])
+        if self._plan.overridden:
+            self._claim_check.add(self._plan.overridden, wall, utc)
+        return utc
+
+    def first_passes(self) -> dict[int, FirstPass]:
+        """Return what a second reading must know of the sources that begin in a repeated hour."""
+        return {} if self._plan.has_only_dates else self._clock.first_passes()
+
+    def warnings(self) -> list[str]:
+        """Return the reasons why the rows that were read may have wrong times."""
+        found = [self._claim_check.warning] if self._claim_check.warning else []
+        if not self._plan.has_only_dates and (wall_ns := self._clock.open_time_ns()) is not None:
+            found.append(
+                f"warning: rows begin at {wall_text(wall_ns + self._plan.has_end_times)}, which occurs twice in "
+                f"{self._plan.zone.name}, and would be taken for summer time. Add the offset to the times of that "
+                f"hour, which is {self._clock.offset_before(wall_ns)} in summer"
+            )
+        return found
 
     def notes(self) -> Iterator[str]:
         """Yield notes for the user about rows in the hours that daylight saving time repeats or skips."""

@@ -1,6 +1,7 @@
 """Finds the time zone that a file states above its readings, or abbreviates in the heading of its times.
 
-Invariant: local times whose zone stays open are noticed, so that the command can ask.
+Invariant: local times whose zone stays open, or that --timezone reads otherwise than the file states, are noticed, so
+that the command can ask.
 """
 
 from __future__ import annotations
@@ -50,8 +51,12 @@ _SEASONS: Final = {
 }  # fmt: skip
 """The abbreviations that hold for part of the year, by a place that has them. People also write them all year."""
 
-_AMBIGUOUS: Final = frozenset(("AST", "BST", "CDT", "CST", "GST", "IST", "NST", "PST", "SST"))
-"""Each is used in several parts of the world, such as PST in California and in the Philippines."""
+_AMBIGUOUS: Final = {
+    "AST": "America/Halifax -04 +03", "BST": "Europe/London +01 +06", "CDT": "America/Chicago -05",
+    "CST": "America/Chicago -06 +08", "GST": "+04 -02", "IST": "+05:30 Europe/Dublin +01 Asia/Jerusalem +02",
+    "NST": "America/St_Johns -03:30 +05:45", "PST": "America/Los_Angeles -08 +08 +05", "SST": "-11 +08",
+}  # fmt: skip
+"""Each is used in several parts of the world, such as PST in California and in the Philippines. These are the usual."""
 
 _ALSO_WORDS: Final = frozenset(("CAT", "EAT", "EST", "WAT", "WEST", "WET"))
 """These name a zone only in capitals: `Time (est)` may be an estimate."""
@@ -154,6 +159,48 @@ def find_abbreviation(names: Sequence[str]) -> Abbreviation | None:
     if len(found) > 1 or upper not in _OFFSETS or (upper in _ALSO_WORDS and word != upper):
         return Abbreviation(column, "/".join(found), None)
     return Abbreviation(column, word, Zone(upper, parse_zone(_OFFSETS[upper]).rule))
+
+
+class ZoneClaim(NamedTuple):
+    """What a file says of its zone, where it says so, and the zones that this may mean."""
+
+    text: str
+    source: str
+    zones: tuple[Zone, ...]
+
+
+def claim_of(abbreviations: str, source: str) -> ZoneClaim | None:
+    """Return the meanings of an abbreviation, or of several as in `EST/EDT`. None if none is known."""
+    names: list[str] = []
+    for word in abbreviations.upper().split("/"):
+        names += [place for place, words in _SEASONS.items() if word in words.split()]
+        names += (_OFFSETS.get(word) or _AMBIGUOUS.get(word, "")).split()
+    return ZoneClaim(abbreviations, source, tuple(map(parse_zone, dict.fromkeys(names)))) if names else None
+
+
+class ClaimCheck:
+    """Finds a row to which --timezone gives another time than the file's own zone does."""
+
+    def __init__(self) -> None:
+        self.warning = ""
+        self._clocks: dict[Zone, WallClock] = {}
+
+    def add(self, claim: ZoneClaim, wall: NDArray[np.int64], utc: NDArray[np.int64]) -> None:
+        """Take local times, and what they were converted to."""
+        if self.warning:
+            return
+        clocks = [self._clocks.setdefault(zone, WallClock(zone)) for zone in claim.zones]
+        unfit = wall[~np.any([clock.has_offset(wall, wall - utc) for clock in clocks], axis=0)]
+        if len(unfit):
+            self.warning = (
+                f"warning: --timezone contradicts the {claim.text} of {claim.source} at {wall_text(int(unfit[0]))}, "
+                f"and would win. If the file is right, give --timezone {' or '.join(z.name for z in claim.zones)}"
+            )
+
+
+def wall_text(wall_ns: int) -> str:
+    """Format a local time as `2026-01-31 12:00`."""
+    return str(np.datetime64(wall_ns, "ns").astype("datetime64[m]")).replace("T", " ")
 
 
 class ZoneDoubt(NamedTuple):

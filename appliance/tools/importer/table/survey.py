@@ -305,7 +305,7 @@ class Survey:
                 columns, values=tuple(self._with_unit(column, columns) for column in columns.values)
             )
         doubt, remedies = self._check_side_by_side(columns)
-        notes = [note, doubt, zone_note(self._layout, times, self._options)]
+        notes = [note, doubt, zone_note(times, self._options)]
         if noted := sorted(indexes[-1] for header, indexes in self._options.noted_times if header == names):
             notes.append(
                 f"warning: the times in {listed(quoted(option_name(names, index)) for index in noted)} repeat or are "

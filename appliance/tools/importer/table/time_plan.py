@@ -37,7 +37,14 @@ from appliance.tools.importer.table.number_times import (
 )
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import plain_time_unit
-from appliance.tools.importer.table.stated_zone import PLACE, Abbreviation, StatedZone, find_abbreviation
+from appliance.tools.importer.table.stated_zone import (
+    PLACE,
+    Abbreviation,
+    StatedZone,
+    ZoneClaim,
+    claim_of,
+    find_abbreviation,
+)
 from appliance.tools.importer.table.twin_times import find_twin
 from appliance.tools.importer.table.written_times import DAY_FIRST, is_clock, is_date, time_shape
 from appliance.tools.importer.table.zones import ANY_ZONE, UTC_ZONE, Zone, parse_zone
@@ -102,6 +109,9 @@ class TimePlan(Struct, frozen=True):
 
     abbreviation: Abbreviation | None = None
     """The heading's abbreviation of a zone, if neither --timezone nor the file names the zone in another way."""
+
+    overridden: ZoneClaim | None = None
+    """What the file says of its zone, if --timezone takes the place of that."""
 
     @property
     def assumes_utc(self) -> bool:
@@ -253,7 +263,7 @@ def plan_times(
         counts_hours=options.counts_hours,
         has_end_times=options.has_end_times,
     )
-    return _with_abbreviation(plan, names)
+    return _with_stated_zone(plan, names, layout.stated_zone)
 
 
 def _plan_by_format(
@@ -274,11 +284,16 @@ def _plan_by_format(
         has_end_times=options.has_end_times,
         time_format=options.time_format,
     )
-    return _with_abbreviation(plan, names)
+    return _with_stated_zone(plan, names, layout.stated_zone)
 
 
-def _with_abbreviation(plan: TimePlan, names: Sequence[str]) -> TimePlan:
-    """Let an abbreviation in the headings replace the default zone. It is the weakest evidence: see ZoneCheck."""
+def _with_stated_zone(plan: TimePlan, names: Sequence[str], stated: StatedZone | None) -> TimePlan:
+    """Note what --timezone overrides, or let an abbreviation in the headings replace the default zone.
+
+    An abbreviation is the weakest evidence: see ZoneCheck.
+    """
+    if plan.zone_source == "--timezone" and not plan.assumes_utc:
+        return replace(plan, overridden=_claim_in(names, stated))
     if not plan.assumes_utc or (found := find_abbreviation(names)) is None:
         return plan
     if found.zone is None:
@@ -445,21 +460,22 @@ def _continues_header(line: int, table: TableStats) -> bool:
     )
 
 
-def zone_note(layout: Layout, plan: TimePlan, options: ImportOptions) -> str:
-    """Return a note if the heading of the times gives another zone than --timezone."""
-    zone, source = _zone_of([layout.names[index] for index in plan.columns], None, ImportOptions())
-    if (
-        not plan.zone_source
-        or options.zone is UTC_ZONE
-        or source == "--timezone"
-        or zone.rule == options.zone.rule
-    ):
+def zone_note(plan: TimePlan, options: ImportOptions) -> str:
+    """Return a note if --timezone is given for a column in plain UTC."""
+    if not plan.zone_source or plan.zone is not UTC_ZONE or plan.zone.rule == options.zone.rule:
         return ""
-    if plan.zone is UTC_ZONE:
-        return f"--timezone does not apply, because {source} has no local times"
-    return (
-        f"warning: --timezone overrides the {zone.name} of {source}; leave it out if that holds for all rows"
-    )
+    return f"--timezone does not apply, because {plan.zone_source} has no local times"
+
+
+def _claim_in(names: Sequence[str], stated: StatedZone | None) -> ZoneClaim | None:
+    """Return what the headings and the lines above them say of the zone."""
+    zone, source = _zone_of(names, stated if stated and stated.zone else None, ImportOptions())
+    if source != "--timezone":
+        return ZoneClaim(zone.name, source, (zone,))
+    if found := find_abbreviation(names):
+        source = f"column {found.column}"
+        return claim_of(found.text, source) or (found.zone and ZoneClaim(found.text, source, (found.zone,)))
+    return claim_of(stated.text, f"line {stated.line}") if stated else None
 
 
 def _zone_of(names: Sequence[str], stated: StatedZone | None, options: ImportOptions) -> tuple[Zone, str]:

@@ -2,6 +2,7 @@
 
 Invariant: an hour that the clock repeats in autumn is resolved by the order of the rows, separately for each source.
 The rows may run through the hour twice, or be sorted by local time and have each of its times twice.
+Rows that begin in that hour get their pass from the rows after them, in a second reading of the file.
 A reading at a time that the clock skips in spring is refused, because the file cannot be in that zone.
 """
 
@@ -9,9 +10,9 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 from msgspec import Struct, field
@@ -111,15 +112,88 @@ class _LastRow(Struct):
     """The columns that the rows with this time fill, if the clock shows it twice."""
 
 
+class FirstPass(NamedTuple):
+    """How to read a source whose first row lies in the repeated hour."""
+
+    is_second: bool = False
+    descends: bool = False
+
+
+class _Opening(Struct):
+    """The rows with which a source begins in the repeated hour, and the two times after them."""
+
+    first_ns: int
+    shift_ns: int
+    """The length of the repeated hour."""
+
+    forward_count: int = 0
+    backward_count: int = 0
+    has_pairs: bool = False
+    exit_ns: int = 0
+    """The step of the clock to the first row outside the hour."""
+
+    usual_ns: int = 0
+    """The length of the step before that one, or else of the step after it."""
+
+    @property
+    def is_complete(self) -> bool:
+        return bool(self.exit_ns and self.usual_ns)
+
+    def add(self, row: _LastRow, step_ns: int) -> None:
+        if self.exit_ns:
+            self.usual_ns = self.usual_ns or abs(step_ns)
+        elif not row.is_repeated or abs(step_ns) >= HOUR_NS:
+            self.exit_ns = step_ns
+        else:
+            self.forward_count += step_ns > 0
+            self.backward_count += step_ns < 0
+            self.has_pairs |= row.is_paired
+            self.usual_ns = abs(step_ns) or self.usual_ns
+
+    @property
+    def descends(self) -> bool:
+        return (self.exit_ns or self.forward_count - self.backward_count) < 0
+
+    def first_pass(self) -> FirstPass | None:
+        """Return the pass of the first row, or None if the rows leave it open."""
+        descends = self.descends
+        has_direction = bool(self.exit_ns) or self.forward_count != self.backward_count
+        turn_count = self.forward_count if descends else self.backward_count
+        if has_direction and (turn_count or self.has_pairs):
+            return FirstPass(descends, descends)
+        # A clock may well set the steps of half a day or more, and then they show nothing.
+        if self.is_complete and self.usual_ns < DAY_NS // 2:
+            for skipped_ns, is_second in (0, not descends), (self.shift_ns, descends):
+                if abs(abs(self.exit_ns) + skipped_ns - self.usual_ns) <= self.shift_ns // 4:
+                    return FirstPass(is_second, descends)
+        return None
+
+
 class WallClock(Struct):
     """Converts local times to nanoseconds since the epoch, one block after another."""
 
     zone: Zone
+    known_passes: Mapping[int, FirstPass] = field(default_factory=dict)
+    """The `first_passes` of an earlier reading of the same rows."""
+
     has_paired: bool = False
     """Whether rows were sorted by local time, so that the order of two with one time was assumed."""
 
     _offsets: dict[int, tuple[int, int]] = field(default_factory=dict)
     _last: dict[int, _LastRow] = field(default_factory=dict)
+    _openings: dict[int, _Opening] = field(default_factory=dict)
+
+    def first_passes(self) -> dict[int, FirstPass]:
+        """Return the sources whose first rows need another reading, because they are no rising first pass."""
+        found = {
+            source: opening.first_pass() or FirstPass(descends=opening.descends)
+            for source, opening in self._openings.items()
+        }
+        return {source: first for source, first in found.items() if first != FirstPass()}
+
+    def open_time_ns(self) -> int | None:
+        """Return a local time at which a source begins in the repeated hour, if its rows do not show the pass."""
+        return next((each.first_ns for each in self._openings.values() if each.first_pass() is None), None)
 
     def skipped(self, wall: NDArray[np.int64]) -> NDArray[np.bool_]:
         """Return a mask of the local times that do not exist, because summer time starts."""
@@ -131,7 +205,7 @@ class WallClock(Struct):
         first, second = self._offsets_of(wall)
         return first > second
 
-    def has_offset(self, wall: NDArray[np.int64], offset_ns: int) -> NDArray[np.bool_]:
+    def has_offset(self, wall: NDArray[np.int64], offset_ns: int | NDArray[np.int64]) -> NDArray[np.bool_]:
         """Return a mask of the local times at which the clock may have this offset from UTC."""
         first, second = self._offsets_of(wall)
         fits: NDArray[np.bool_] = (first == offset_ns) | (second == offset_ns)
@@ -141,9 +215,9 @@ class WallClock(Struct):
         """Convert local times to Unix nanoseconds. A time that occurs twice gets its first occurrence."""
         return wall - self._offsets_of(wall)[0]
 
-    def offset_before(self, skipped_ns: int) -> str:
-        """Return the offset that the zone had before it skipped this local time, such as `+01:00`."""
-        return offset_text(self._offsets_at(skipped_ns // GRID_NS)[0] // SECOND_NS)
+    def offset_before(self, wall_ns: int) -> str:
+        """Return the offset that the zone had before it skipped or repeated this local time, such as `+01:00`."""
+        return offset_text(self._offsets_at(wall_ns // GRID_NS)[0] // SECOND_NS)
 
     def to_utc(
         self, wall: NDArray[np.int64], sources: NDArray[np.intp], filled_in: Callable[[int], frozenset[int]]
@@ -155,7 +229,8 @@ class WallClock(Struct):
         """
         first, second = self._offsets_of(wall)
         is_repeated = first > second
-        if not is_repeated.any():
+        awaited = [source for source, opening in self._openings.items() if not opening.is_complete]
+        if not is_repeated.any() and not (awaited and np.isin(sources, awaited).any()):
             if self.zone.fixed_ns is None and len(wall):
                 self._keep_last(wall, sources)
             return wall - first
@@ -206,10 +281,16 @@ class WallClock(Struct):
         last = self._last.get(source)
         if last is None:
             row = _LastRow(wall_ns, is_repeated=is_repeated, filled=filled)
+            if is_repeated:
+                row.is_second, row.descends = self.known_passes.get(source, FirstPass())
+                first, second = self._offsets_at(wall_ns // GRID_NS)
+                self._openings[source] = _Opening(wall_ns, first - second)
         else:
             row = _following(last, wall_ns, filled, is_repeated=is_repeated)
             if is_repeated:
                 self._choose_pass(row, last, filled, is_sorted=(source, wall_ns // DAY_NS) not in unsorted)
+            if opening := self._openings.get(source):
+                opening.add(row, wall_ns - last.wall_ns)
         self._last[source] = row
         return row.is_second
 
