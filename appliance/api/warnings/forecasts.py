@@ -78,7 +78,8 @@ def combination_warnings(others: Iterable[GetPolicyForecastResponse.OtherPolicy]
     for other in others:
         yield ChangeWarning(
             code="combined",
-            text=f"{other.series_count} series also follow {describe(other.policy)}; neither pattern is narrower, so "
+            text=f"{counted(other.series_count, 'series also follows', 'series also follow', spec=',')} "
+            f"{describe(other.policy)}; neither pattern is narrower, so "
             "they get the longer retention, and the roll-ups of both",
         )
 
@@ -95,7 +96,8 @@ def policy_warnings(
     for other in found.overruling:
         yield ChangeWarning(
             code="overruled",
-            text=f"{other.series_count} series follow {describe(other.policy)}, instead of this one",
+            text=f"{counted(other.series_count, 'series follows', 'series follow', spec=',')} "
+            f"{describe(other.policy)}, instead of this one",
         )
     for other in found.displaced:
         yield ChangeWarning(
@@ -192,7 +194,7 @@ def _describe_lost(found: GetPolicyForecastResponse) -> str:
         (found.lost.reading_count, "reading{}"),
         (found.lost.roll_up_value_count, "value{} of roll-ups"),
     )
-    return " and ".join(f"{count} {what.format('s' * (count > 1))}" for count, what in counts if count)
+    return " and ".join(f"{count:,} {what.format('s' * (count > 1))}" for count, what in counts if count)
 
 
 def _describe_longest(losses: Sequence[tuple[str, int]]) -> str:
