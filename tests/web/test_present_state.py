@@ -340,6 +340,37 @@ def test_a_deleted_device_takes_its_views_and_prices_along(tour, page):
     assert [meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]] == ["water"]
 
 
+def test_keeping_readings_sets_and_removes_any_roll_up(tour, page):
+    def save(*roll_ups: tuple[str, str, str], zone: str) -> None:
+        press(page, "Continue")
+        press(page, "Set the rule")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        (policy,) = call(page, "PolicyService/ListPolicies")["policies"]
+        assert {(one["width_nano"], one["step"], one["keep_nano"]) for one in policy["roll_ups"]} == set(
+            roll_ups
+        )
+        assert policy["time_zone"] == zone
+
+    browser = page.context.new_cdp_session(page)
+    browser.send("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Rome"})
+    go(page, "#/settings")
+    # The page reads its zone once.
+    page.reload()
+    press(page, "Change All readings")
+    field(page, "Keep readings").select_option(label="for 100 years")
+    for window in ("5 min", "1 day"):
+        press(page, "Add averages")
+        field(page, "Averages of").last.fill(window)
+    field(page, "Keep them").first.select_option(label="for 1 year")
+    minutes = ("300000000000", "", f"{365 * DAY_S}000000000")
+    save(minutes, ("0", "1d", "0"), zone="Europe/Rome")
+    expect(part(page, "Keeping readings")).to_contain_text("averages of 1d")
+    press(page, "Change All readings")
+    press(page, "Remove the averages of 1 day")
+    save(minutes, zone="")
+    browser.detach()
+
+
 def test_an_owner_who_opens_the_link_of_a_display_is_asked_first(tour, page):
     link = call(page, "LoginService/CreateDisplayLogin", name="Hall")["link"]
     go(page, "#" + link.partition("#")[2])

@@ -74,7 +74,7 @@ def keeping(tour: Tour) -> None:
         page.get_by_label("Sensors").fill("<script>*")
         page.get_by_label("Keep readings").select_option(label="for 30 days")
         expect(page.get_by_label("Keep RMS")).to_be_checked()
-        page.get_by_label("Keep hourly averages").check()
+        press(page, "Add averages")
         press(page, "Continue")
         expect(page.get_by_role("dialog")).to_contain_text("Rules take stored names")
         press(page, "Set it anyway")

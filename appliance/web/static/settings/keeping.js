@@ -6,6 +6,7 @@ import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+import { RollUpFields, rollUpsOf, rollUpValues } from "./roll-ups.js";
 import { ChangeButton, Item, Items, section } from "./section.js";
 import { Space } from "./space.js";
 
@@ -21,7 +22,6 @@ const DAY_NANO = 24n * HOUR_NANO;
 const DROP_STEPS = 64;
 const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String(BigInt(days) * DAY_NANO));
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "", stddev: false };
-const HOURLY = { width_nano: String(HOUR_NANO), keep_nano: "0", step: "" };
 
 const blindsAlarm = (/** @type {Forecast} */ { warnings }) => warnings.some(({ code }) => code === "alarm_blinded");
 const isAll = (/** @type {Proto.Policy} */ { sensor, metric }) => sensor === "*" && metric === "*";
@@ -38,6 +38,12 @@ function span(nano) {
 }
 
 const kept = (/** @type {string} */ nano) => (BigInt(nano) ? `for ${span(nano)}` : "for ever");
+
+/** Return the choices of how long to keep, with a stored one. @param {string} stored */
+const choicesWith = (stored) =>
+  [...new Set([...CHOICES, stored])]
+    .sort((one, other) => Number(one) - Number(other))
+    .map((nano) => [nano, kept(nano)]);
 
 const averagesOf = (/** @type {Proto.RollUp} */ rollUp) => `averages of ${rollUp.step || span(rollUp.width_nano)}`;
 
@@ -106,13 +112,14 @@ async function edit(policies, policy) {
     sensor: first.sensor,
     metric: first.metric,
     keep: first.keep_nano,
-    averages: false,
+    ...rollUpValues(first),
     stddev: first.stddev || !first.roll_ups.length,
   };
   /** Refuse a wrong policy while the form is open, and return the step that follows. @param {typeof values} typed */
-  async function check({ sensor, metric, keep, averages, stddev }) {
-    const roll_ups = averages ? [HOURLY] : first.roll_ups;
-    const asked = { ...first, keep_nano: keep, roll_ups, stddev: stddev && roll_ups.length > 0 };
+  async function check(typed) {
+    const { sensor, metric, keep, stddev } = typed;
+    const rollUps = rollUpsOf(typed, first);
+    const asked = { ...first, ...rollUps, keep_nano: keep, stddev: stddev && rollUps.roll_ups.length > 0 };
     if (!policy) Object.assign(asked, { sensor: sensor.trim(), metric: metric.trim() });
     if (!policy && policies.some((other) => other.sensor === asked.sensor && other.metric === asked.metric))
       throw new FieldError("metric", "These series have a rule: change that one.");
@@ -130,14 +137,11 @@ async function edit(policies, policy) {
   const series = html`<${Field} name="sensor" label="Sensors" required placeholder="zigbee2mqtt/*"
       hint="The stored name, not the display name. * stands for any text." />
     <${Field} name="metric" label="Metrics" required />`;
-  const choices = [...new Set([...CHOICES, values.keep])].sort((one, other) => Number(one) - Number(other));
-  const averages = html`<${Checkbox} name="averages" label="Keep hourly averages for ever"
-    hint="With minimum and maximum. They need little space." />`;
   const title = policy ? nameOf(policy) : "A rule for some series";
   const next = await openDialog(html`<${FormDialog} title=${title} submit="Continue" values=${values} onSubmit=${check}>
     ${!policy && series}
-    <${Select} name="keep" label="Keep readings" choices=${choices.map((nano) => [nano, kept(nano)])} />
-    ${!first.roll_ups.length && averages}
+    <${Select} name="keep" label="Keep readings" choices=${choicesWith(values.keep)} />
+    <${RollUpFields} policy=${first} choicesWith=${choicesWith} />
     <${Checkbox} name="stddev" label="Keep RMS and standard deviation with the averages"
       hint="Vibration, sound and alternating current need them." />
   <//>`);
