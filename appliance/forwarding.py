@@ -42,6 +42,7 @@ class Cause(Enum):
     HTML_PAGE = "a web page answers in place of a database"
     REDIRECT = "it sends to another address, which must be given instead"
     WRONG_PATH = "it stores nothing at this path"
+    CIRCLE = "it is this cluster, or forwards to it, so that readings would go in a circle"
     REFUSES_ALL = "it refuses every request"
     REFUSES_LINES = "it refuses the lines"
     OTHER_TYPE = "it holds another type in that field"

@@ -174,4 +174,4 @@ def _readings_of(chunk: QueryChunk, twin: Field) -> Readings:
 
 
 def _log_twin(names: Series, writer: str) -> None:
-    log.info("two databases write one series, which is kept apart: series=%s/%s writer=%s", *names, writer)
+    log.info("two sources write one series, which is kept apart: series=%s/%s writer=%s", *names, writer)

@@ -1,7 +1,9 @@
 """The names of twins. A twin is the series that a second writer gets, where it would mix with or replace the first.
 
-A *writer* is what tells equal lines apart, so far a database. Its twin of the sensor `inverter` is named
-`inverter@db:balcony`. Invariant: a writer is kept apart from a series exactly while that twin exists, and globs of
+A *writer* is what tells equal lines apart, a database, or a site that forwards. Its twin of the sensor `inverter` is
+named `inverter@db:balcony` or `inverter@site:north`.
+
+Invariant: a writer is kept apart from a series exactly while that twin exists, and globs of
 tokens, alarms and policies that match a sensor also match its twins. Names never change. Pure functions.
 """
 
@@ -17,19 +19,23 @@ from appliance.names.from_tags import shortened
 from appliance.names.spelling import composed
 
 _DATABASE: Final = "db:"
-TWIN_GLOB: Final = f"@{_DATABASE}*"
-"""What follows a sensor's name in those of its twins."""
+_SITE: Final = "site:"
+TWIN_GLOB: Final = "@*:*"
+"""Matches what follows a sensor's name in those of its twins. `split_twin` tells which matches are twins."""
 
 WRITER_BYTES_MAX: Final = 64
 """The longest name of a writer. It leaves most of a twin's name to the sensor."""
 
 
 @lru_cache(maxsize=256)
-def writer_of(bucket: Bucket) -> str:
-    """Return the name of the writer that a database and retention policy are."""
+def writer_of(bucket: Bucket, site: str = "") -> str:
+    """Return the name of the writer that a database and retention policy are, or a site that forwards to them."""
     # A write without a policy goes to the default one, which mostly has this name.
     named = Bucket(bucket.database or DEFAULT_DATABASE, "" if bucket.policy == "autogen" else bucket.policy)
-    return shortened(composed(f"{_DATABASE}{named}").replace("@", "%40"), WRITER_BYTES_MAX)
+    name = f"{_DATABASE}{named}"
+    if site:
+        name = f"{_SITE}{site}" if named == Bucket(DEFAULT_DATABASE) else f"{_SITE}{site}/{named}"
+    return shortened(composed(name).replace("@", "%40"), WRITER_BYTES_MAX)
 
 
 @lru_cache(maxsize=256)
@@ -41,7 +47,7 @@ def twin_of(sensor: str, writer: str) -> str:
 def split_twin(sensor: str) -> tuple[str, str]:
     """Return the original sensor and the writer of a twin. For any other sensor, return it and ""."""
     original, _, writer = sensor.rpartition("@")
-    return (original, writer) if original and writer.startswith(_DATABASE) else (sensor, "")
+    return (original, writer) if original and writer.startswith((_DATABASE, _SITE)) else (sensor, "")
 
 
 def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> Callable[[str, str], bool]:
@@ -52,7 +58,8 @@ def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> 
 
     def is_theirs(sensor: str, metric: str) -> bool:
         if writer := split_twin(sensor)[1]:
-            return writer in writers
+            # The tags of a site's lines tell them apart within any database.
+            return writer in writers or writer.startswith(_SITE)
         # A roll-up goes with its source.
         metrics = {metric, metric.partition("@")[0]}
         return not all(any(exists(twin_of(sensor, one), name) for name in metrics) for one in writers)

@@ -41,24 +41,22 @@ class AutoForwardService(Service):
         receivers = node.state.settings.forwarding.receivers
         return auto_forward_pb2.GetAutoForwardResponse(
             receivers=[
-                _receiver_message(receivers[name], present.get(name), node.forward_reports.find(name))
+                _receiver_message(receivers[name], present, node.forward_reports.find(name))
                 for name in sorted(receivers)
             ],
             allows_loopback=are_on_one_machine(node.configuration.members),
         )
 
-    async def _present_statuses(self, context: Context) -> dict[str, ForwardStatus]:
-        """Return the reports of the leader's forwarding process, or none if the leader does not answer."""
+    async def _present_statuses(self, context: Context) -> dict[str, ForwardStatus] | None:
+        """Return the reports of the leader's forwarding process, or None if the leader does not answer."""
         node = self._node
-        if (
-            node.forward_reports.live
-            or self._ask_peers is None
-            or not node.state.settings.forwarding.receivers
-        ):
-            return node.forward_reports.live
         leader = node.status().leader
-        answers = await self._ask_peers({leader} - {"", node.name}, peers_wait_s(context))
-        return statuses_in(answers.get(leader, {}))
+        if leader == node.name:
+            return node.forward_reports.live
+        if not leader or self._ask_peers is None or not node.state.settings.forwarding.receivers:
+            return None
+        answers = await self._ask_peers([leader], peers_wait_s(context))
+        return statuses_in(answers[leader]) if leader in answers else None
 
     async def StartAutoForward(
         self, request: auto_forward_pb2.StartAutoForwardRequest, context: Context
@@ -153,10 +151,11 @@ def _checked_receiver(request: auto_forward_pb2.StartAutoForwardRequest) -> Stor
 
 
 def _receiver_message(
-    receiver: StoredReceiver, present: ForwardStatus | None, stored: ForwardStatus | None
+    receiver: StoredReceiver, present: dict[str, ForwardStatus] | None, stored: ForwardStatus | None
 ) -> auto_forward_pb2.ForwardReceiver:
-    status = present or stored
-    stale = None if present else stored
+    current = present.get(receiver.name) if present else None
+    status = current or stored
+    stale = None if current else stored
     return auto_forward_pb2.ForwardReceiver(
         name=receiver.name,
         address=receiver.address,
@@ -170,7 +169,7 @@ def _receiver_message(
         has_ca=bool(receiver.ca),
         status=status.message() if status else None,
         last_error=failure_text(status) if status else "",
-        is_stale=stale is not None,
+        is_stale=present is None or stale is not None,
         stale_unix_nano=max(
             stale.last_success_unix_nano, stale.failed_unix_nano, stale.waiting_since_unix_nano
         )

@@ -31,6 +31,7 @@ from appliance.tools.forward.forwarding import INTERVAL_S
 from appliance.tools.forward.keys import ClusterKeys, find_name
 from appliance.tools.forward.position import has_position
 from appliance.tools.forward.receiver import try_receiver
+from appliance.tools.forward.source import cluster_id_of
 from appliance.util.tls_trust import client_context
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from raftberry.v1 import auto_forward_pb2
@@ -77,7 +78,7 @@ def _row(receiver: auto_forward_pb2.ForwardReceiver) -> Row:
     return {
         "name": receiver.name,
         "receiver": receiver.address,
-        "state": state if receiver.HasField("status") else "starting",
+        "state": state if receiver.HasField("status") or receiver.is_stale else "starting",
         "last_success": _instant(status.last_success_unix_nano),
         "waiting": status.waiting_count,
         "waiting_since": _instant(status.waiting_since_unix_nano),
@@ -139,7 +140,7 @@ def on(
         tags=options.tags,
         as_written=as_written,
     )
-    settings = _try_with_secret(stored, allows_loopback=earlier.allows_loopback)
+    settings = _try_with_secret(stored, cluster_id_of(connection), allows_loopback=earlier.allows_loopback)
     name = name or settings.default_name
     keys = ClusterKeys(connection)
     # An owner who names a receiver only now has run `forward` under the default name.
@@ -193,7 +194,7 @@ def _note_start(
         note("it also sends the stored readings")
 
 
-def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settings:
+def _try_with_secret(stored: StoredReceiver, cluster_id: str, *, allows_loopback: bool) -> Settings:
     """Try the receiver, and ask for a secret if it wants one and has got none. The secret is added to `stored`."""
     _settings(stored)  # A wrong URL is refused before any question.
     has_user = bool(urlsplit(stored.url).username) and not stored.token
@@ -202,7 +203,7 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
     while True:
         settings = _settings(stored)
         connector = connector_of(settings.receiver, allows_loopback=allows_loopback)
-        failure = try_receiver(settings.receiver, connect=connector)
+        failure = try_receiver(settings.receiver, connector, settings.site(cluster_id, is_unattended=True))
         if failure is None:
             return settings
         wants_secret = failure.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -214,6 +215,8 @@ def _try_with_secret(stored: StoredReceiver, *, allows_loopback: bool) -> Settin
         advice = ""
         if wants_secret:
             advice = "; check the secret and the URL's path. A script pipes the secret into the command"
+        elif failure.cause is Cause.CIRCLE:
+            advice = "; let each cluster send only its own sensors, as with --sensor 'lake-*'"
         elif failure.cause is Cause.NEEDS_TLS:
             advice = "; begin the URL with https://"
         elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):

@@ -26,7 +26,7 @@ from appliance.tools.forward.status_reports import reporting_status
 from raftberry_grpc.connection import Connection
 
 
-def _parse_tags(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+def parse_tags(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
     tags = {}
     for text in texts:
         name, _sign, value = text.partition("=")
@@ -51,7 +51,7 @@ _READING_OPTIONS: Final = (
         "tags",
         multiple=True,
         metavar="NAME=VALUE",
-        callback=_parse_tags,
+        callback=parse_tags,
         help="Add this tag to all readings.",
     ),
     click.option(

@@ -10,6 +10,7 @@ from appliance.ingest.http.tokens import RequestHead
 from appliance.ingest.influx.values import PRECISIONS, PRECISIONS_V3
 from appliance.names.buckets import Bucket
 from appliance.names.from_tags import sensor_name
+from appliance.names.sites import FROM_HEADER, Site
 from appliance.node.access.access import Caller, token_of
 
 SEQUENCE_DIGITS_MAX: Final = 20
@@ -22,13 +23,18 @@ class WriteOptions(NamedTuple):
     unit_ns: int
     sequence: Sequence | None
     bucket: Bucket
+    site: Site | None = None
+    """The cluster that forwards the lines, if one does."""
+
     accepts_partial: bool = True
     """Whether the other lines are stored if one is unreadable or refused."""
 
 
 def options_of(request: RequestHead, caller: Caller) -> WriteOptions:
     """Return the options of a write to InfluxDB 1 or 2. Raises InvalidArgument."""
-    return WriteOptions(_unit_of(request, PRECISIONS), _sequence_of(request, caller), _bucket_of(request))
+    return WriteOptions(
+        _unit_of(request, PRECISIONS), _sequence_of(request, caller), _bucket_of(request), _site_of(request)
+    )
 
 
 def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
@@ -43,8 +49,14 @@ def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
         _unit_of(request, PRECISIONS_V3),
         _sequence_of(request, caller),
         _bucket_of(request),
+        _site_of(request),
         partial == "true",
     )
+
+
+def _site_of(request: RequestHead) -> Site | None:
+    header = request.headers.get(FROM_HEADER)
+    return Site.of(header) if header else None
 
 
 def _bucket_of(request: RequestHead) -> Bucket:

@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from appliance.forwarding import Cause
 from appliance.host.http.client import Answer, HttpConnection
+from appliance.names.sites import FROM_HEADER, REACHES_CHARACTERS_MAX, REACHES_HEADER, Site
 from appliance.tools.forward.lines import Dialect
 from appliance.tools.influx_address import PORT, basic_login, split_address
 from appliance.util.tls_trust import client_context
@@ -146,6 +147,10 @@ class Receiver(Struct, frozen=True):
         pairs = sorted(pair for pair in parse_qsl(query) if pair[0] not in _NOT_OF_THE_DATABASE)
         return f"{path.rstrip('/')}?{urlencode(pairs)}"
 
+    @property
+    def names_database(self) -> bool:
+        return any(name in ("db", "bucket") for name, _ in parse_qsl(self.path.partition("?")[2]))
+
     def __str__(self) -> str:
         """Return the address as messages show it, without a secret."""
         return f"{self.scheme}://{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
@@ -193,7 +198,7 @@ def _connect(host: str, port: int, timeout_s: float) -> socket.socket:
 class ReceiverConnection:
     """A connection that stays open between requests."""
 
-    def __init__(self, receiver: Receiver, connect: Connect | None = None) -> None:
+    def __init__(self, receiver: Receiver, connect: Connect | None = None, site: Site | None = None) -> None:
         self._receiver = receiver
         self._connect = connect or _connect
         self._headers = {
@@ -202,6 +207,8 @@ class ReceiverConnection:
         }
         if receiver.authorization:
             self._headers["Authorization"] = receiver.authorization
+        if site:
+            self._headers[FROM_HEADER] = site.header()
         trusted = None
         if receiver.scheme == "https":
             authority = receiver.authority
@@ -217,6 +224,9 @@ class ReceiverConnection:
 
         self.syncs_first = False
         """Whether that database is known to confirm only what is on its disk."""
+
+        self.reaches: str | None = None
+        """The ids of the clusters that its readings arrive at, once the receiver has said so."""
 
         self._last_status = 0
 
@@ -243,6 +253,10 @@ class ReceiverConnection:
         if not is_own and not is_limit:
             self.break_count += 1
         self._last_status = status
+        if status == HTTPStatus.LOOP_DETECTED and _dialect(answer.headers) is Dialect.RAFTBERRY:
+            # Otherwise two clusters that began at once would refuse each other for ever.
+            self.reaches = ""
+            raise NotTaken(Failure(Cause.CIRCLE))
         # This page is a proxy's usual way to name its limit.
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
             raise TooLarge(Failure(Cause.REFUSES_LINES, status), "" if is_page else _reason(answer.content))
@@ -254,7 +268,9 @@ class ReceiverConnection:
             raise NotTaken(Failure(Cause.WRONG_PATH, status))
         self.dialect = _dialect(answer.headers)
         self.syncs_first = _syncs_first(self._receiver.path, answer.headers)
-        if not is_success:
+        if is_success:
+            self.reaches = answer.headers.get(REACHES_HEADER, "")[:REACHES_CHARACTERS_MAX]
+        else:
             raise _refusal(answer)
 
     def _exchange(self, body: bytes) -> Answer:
@@ -284,9 +300,11 @@ class ReceiverConnection:
         return link
 
 
-def try_receiver(receiver: Receiver, connect: Connect | None = None) -> Failure | None:
+def try_receiver(
+    receiver: Receiver, connect: Connect | None = None, site: Site | None = None
+) -> Failure | None:
     """Send one request without lines, and return why the receiver would take none."""
-    connection = ReceiverConnection(receiver, connect)
+    connection = ReceiverConnection(receiver, connect, site)
     try:
         connection.post(b"")
     except NotTaken as trouble:

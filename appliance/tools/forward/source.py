@@ -121,6 +121,10 @@ class Source:
         return self._connection.stream(LIST_SERIES, request)
 
 
+def cluster_id_of(connection: Connection) -> str:
+    return connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).cluster_id
+
+
 def key_of(readings: reading_pb2.Readings) -> SeriesKey:
     return readings.sensor, readings.metric, bool(readings.text_value)
 

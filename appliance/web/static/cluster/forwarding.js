@@ -41,8 +41,8 @@ export const failingNames = (receivers) =>
 
 /** Return the words and the look of a receiver's pill. @param {Proto.ForwardReceiver} receiver */
 function stateOf({ status, is_stale }) {
-  if (!status) return ["starting", "warn"];
   if (is_stale) return ["unknown", "warn"];
+  if (!status) return ["starting", "warn"];
   if (status.is_failing) return ["failing", "bad"];
   if (Number(status.refused_series_count)) return ["series refused", "warn"];
   return [Number(status.waiting_count) ? "sending" : "up to date", "good"];

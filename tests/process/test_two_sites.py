@@ -1,0 +1,55 @@
+"""Clusters that forward to each other."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import httpx
+
+from tests.process.support.nodes import Node, wait_for
+from tests.process.test_auto_forward import auto_forward, shown
+
+THEN = 1_700_000_000 * 10**9
+
+
+def url_of(node: Node) -> str:
+    return f"http://{node.web_address}/write"
+
+
+def post(node: Node, lines: str) -> None:
+    httpx.post(url_of(node), content=lines, trust_env=False, timeout=60).raise_for_status()
+
+
+def exported(node: Node, *words: str) -> list[str]:
+    return sorted(node.command("export", *words).stdout.splitlines())
+
+
+def test_sites_are_kept_apart_get_their_readings_back_and_form_no_circle(tmp_path: Path) -> None:
+    north, south, centre = (Node(name, tmp_path / name / "data") for name in ("north", "south", "centre"))
+    with north, south, centre:
+        for node in (north, south, centre):
+            node.serve()
+        for site, value in ((north, -4.5), (south, 17.5)):
+            post(
+                site,
+                f'°C,domain=sensor,entity_id=outside value={value} {THEN}\ndisk,host=pi,path=/ on="yes" {THEN}',
+            )
+            site.command("forward", url_of(centre), "--tag", f"site={site.name}", "--as-written", "--once")
+        assert "sensor.outside@site:south,°C,17.5" in "".join(exported(centre))
+        asked = {"q": 'SELECT value FROM "°C" GROUP BY site', "epoch": "ns"}
+        answer = httpx.get(
+            f"http://{centre.web_address}/query", params=asked, trust_env=False, timeout=60
+        ).json()
+        found = {table["tags"]["site"]: table["values"] for table in answer["results"][0]["series"]}
+        assert found == {"north": [[THEN, -4.5]], "south": [[THEN, 17.5]]}
+        assert exported(centre, "--tag", "site=south") == exported(south)
+
+        assert "circle" in auto_forward(north, "on", url_of(north), status=5)
+        auto_forward(south, "on", url_of(centre), "--tag", "site=farm")
+        wait_for("the readings", lambda: shown(south)["last_success"] and not shown(south)["waiting"])
+        assert exported(centre, "--tag", "site=farm") == exported(south)
+        auto_forward(north, "on", url_of(south), "--tag", "site=n", "--sensor", "pi*")
+        wait_for("the readings", lambda: shown(north)["last_success"])
+        for back in (south, north):
+            assert "circle" in auto_forward(centre, "on", url_of(back), status=5)
+        auto_forward(centre, "on", url_of(north), "--sensor", "centre-*")
