@@ -47,6 +47,7 @@ class Cause(Enum):
     REFUSES_LINES = "it refuses the lines"
     OTHER_TYPE = "it holds another type in that field"
     NOT_PERMITTED = "the token may not write that series"
+    SERIES_LIMIT = "it is at its limit on series"
     BEYOND_RETENTION = "the readings lie beyond its retention"
     PROCESS_FAILED = "the forwarding process does not work, and the leader's log says why"
 

@@ -35,7 +35,13 @@ _CLOCK_STEP_NS: Final = 60 * SECOND_NS
 
 _REFUSALS: Final = [
     cause.name
-    for cause in (Cause.REFUSES_LINES, Cause.OTHER_TYPE, Cause.NOT_PERMITTED, Cause.BEYOND_RETENTION)
+    for cause in (
+        Cause.REFUSES_LINES,
+        Cause.OTHER_TYPE,
+        Cause.NOT_PERMITTED,
+        Cause.SERIES_LIMIT,
+        Cause.BEYOND_RETENTION,
+    )
 ]
 
 _PEER_FIELD: Final = "auto_forward"

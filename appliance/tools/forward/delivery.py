@@ -137,6 +137,9 @@ class _Attempt:
             middle = len(keys) // 2
             self._send_series(keys[:middle])
             self._send_series(keys[middle:])
+        elif refusal.failure.cause is Cause.SERIES_LIMIT:
+            # At its limit, InfluxDB 1 takes a series in the shards that have it, and in no other. No line is at fault.
+            self._outcome.refused[keys[0]] = refusal
         elif isinstance(refusal, PartlyRefused):
             self._judge_partial_write(keys[0], refusal)
         else:
@@ -165,10 +168,8 @@ class _Attempt:
 
     def _judge_partial_write(self, key: SeriesKey, refusal: PartlyRefused) -> None:
         """Skip what the receiver has dropped of one series, unless that may be the whole series."""
-        lines = self._lines[key]
         if self._takes_any(self._witnesses_of(key), []):
             self._outcome.skipped.append(Skipped(refusal, count=refusal.count))
-            self._outcome.line_count += max(len(lines) - refusal.count - 1, 0)
         else:
             self._outcome.refused[key] = refusal
 

@@ -62,6 +62,7 @@ _ASKS_FOR_TLS: Final = re.compile(r"\bhttps\b(?!://\w)", re.IGNORECASE)
 
 _REFUSALS: Final = {
     Cause.OTHER_TYPE: re.compile(r"field type conflict|invalid column type"),
+    Cause.SERIES_LIMIT: re.compile(r"max-series-per-database|max-values-per-tag"),
     Cause.BEYOND_RETENTION: re.compile(r"(beyond|outside)( of)?( the)? retention"),
 }
 """InfluxDB's words for its usual refusals. They may stand only in its answer, which auto-forward does not show."""

@@ -126,7 +126,9 @@ class Reporter:
     def caught_up(self, *, has_refused_series: bool) -> None:
         others = " but those of refused series" if has_refused_series else ""
         missing = self._left_out.total() + self.refused_count
-        rest = f", except {missing:,} that the receiver cannot hold or has refused" if missing else ""
+        rest = (
+            f", except at least {missing:,} that the receiver cannot hold or has refused" if missing else ""
+        )
         self.say(f"all stored readings{others} were sent, {self.sent_count:,} in this run{rest}")
 
     def bridged_gap(self, doubtful_count: int) -> None:

@@ -340,7 +340,7 @@ def test_what_victoriametrics_cannot_hold_is_counted_once(node, raftberry: Raftb
     statuses = iter([204, 429])
     receiver.answer = lambda _: (next(statuses, 204), "")
     said = raftberry("forward", receiver.url, "--once").err
-    assert "2 in this run, except 19 that the receiver cannot hold" in said
+    assert "2 in this run, except at least 19 that the receiver cannot hold" in said
     assert "of which VictoriaMetrics keeps one: 18" in said
     assert len(receiver.lines) == 2
 

@@ -113,6 +113,12 @@ def test_a_partial_write_skips_lines_but_never_a_whole_series(bad, skipped):
     assert receiver.attempts <= 6
 
 
+def test_a_series_waits_at_the_limit_on_series_although_one_shard_takes_it():
+    full = PartlyRefused(Failure(Cause.SERIES_LIMIT, 400), "partial write", 6)
+    outcome = deliver(FakeReceiver(lambda lines: lines != LINES[-1:] and lines and full), {KEY: LINES}, {})
+    assert (outcome.skipped, list(outcome.refused)) == ([], [KEY])
+
+
 @pytest.mark.parametrize(("old_count", "attempts_max"), [(1_000, 2), (700, 13), (1, 13)])
 def test_lines_beyond_the_retention_are_given_up_without_a_request_for_each(old_count, attempts_max):
     lines = {(str(time), "m", False): [f"m,sensor={time} value=1 {time}\n"] for time in range(1_000)}

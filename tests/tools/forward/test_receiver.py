@@ -147,6 +147,7 @@ def test_a_trial_does_not_take_the_path_of_queries_for_one_that_dislikes_empty_r
         (400, b"invalid column type for column 'value'", Cause.OTHER_TYPE),
         (400, b"partial write: points beyond retention policy dropped=2", Cause.BEYOND_RETENTION),
         (422, b"partial write: dropped 1 points outside retention policy", Cause.BEYOND_RETENTION),
+        (400, b"partial write: max-series-per-database limit exceeded: (3) dropped=6", Cause.SERIES_LIMIT),
         (400, b"retention policy not found: week", Cause.REFUSES_LINES),
     ],
 )
