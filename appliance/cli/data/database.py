@@ -24,7 +24,7 @@ _yes_option: Final = click.option("--yes", is_flag=True, help="Do not ask after 
 
 @click.group()
 def database() -> None:
-    """Keep a database or a retention policy of InfluxDB's clients apart. All others share their series.
+    """Keep a database or a retention policy of InfluxDB's clients apart, under a prefix of its own.
 
     \b
     Example: raftberry database separate balcony
