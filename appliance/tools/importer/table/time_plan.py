@@ -474,7 +474,8 @@ def _claim_in(names: Sequence[str], stated: StatedZone | None) -> ZoneClaim | No
         return ZoneClaim(zone.name, source, (zone,))
     if found := find_abbreviation(names):
         source = f"column {found.column}"
-        return claim_of(found.text, source) or (found.zone and ZoneClaim(found.text, source, (found.zone,)))
+        offset = ZoneClaim(found.text, source, (found.zone,)) if found.zone else None
+        return claim_of(found.text, source) or offset
     return claim_of(stated.text, f"line {stated.line}") if stated else None
 
 

@@ -157,9 +157,8 @@ class _Opening(Struct):
     def first_pass(self) -> FirstPass | None:
         """Return the pass of the first row, or None if the rows leave it open."""
         descends = self.descends
-        has_direction = bool(self.exit_ns) or self.forward_count != self.backward_count
         turn_count = self.forward_count if descends else self.backward_count
-        if has_direction and (turn_count or self.has_pairs):
+        if turn_count or self.has_pairs:
             return FirstPass(descends, descends)
         # A clock may well set the steps of half a day or more, and then they show nothing.
         if self.is_complete and self.usual_ns < DAY_NS // 2:
