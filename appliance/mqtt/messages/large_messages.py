@@ -14,6 +14,7 @@ from appliance.ingest import left_out
 from appliance.mqtt.messages.leaves import Leaf
 from appliance.mqtt.messages.parsed import MessageRefused, ParsedMessage
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
+from appliance.util.plural import counted
 
 VALUES_MAX: Final = 1_000
 """The most numbers in a message. A roof of 100 solar panels has some 900."""
@@ -43,12 +44,15 @@ _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 class MessageNumbers:
     """The leaves of a message that hold numbers. Past the limit, it keeps only those that discovery names."""
 
-    __slots__ = ("_excess", "_excess_count", "optional", "required")
+    __slots__ = ("_excess", "_excess_count", "optional", "required", "tags")
 
     def __init__(self) -> None:
         self.required: list[Leaf] = []
         self.optional: list[Leaf] = []
         """Each of the two takes one leaf more than VALUES_MAX, which shows that it is past the limit."""
+
+        self.tags: list[Leaf] = []
+        """The values of named items, which are all stored. The size of the payload bounds them to a few thousand."""
 
         self._excess: list[Leaf] = []
         self._excess_count = 0
@@ -85,7 +89,7 @@ class MessageNumbers:
             yield
         kept = (named + self._excess + plain)[:VALUES_MAX]
         reason = TOO_MANY_VALUES if is_too_large or not is_forecast else _LARGE_FORECAST
-        if required and not kept:
+        if required and not (kept or self.tags):
             raise MessageRefused(reason)
         if is_too_large:
             remark = found.why_cut = f"{reason}, so only those that discovery names are stored"
@@ -94,7 +98,14 @@ class MessageNumbers:
         if count := len(every) + self._excess_count - len(kept):
             first = dropped[0] if dropped else every[-1]
             found.leave_out(left_out.REFUSED, first.path, first.value, remark, count)
+            lost = counted(count, "number is", "numbers are")
+            found.past_limit = f"{reason}, so {lost} not stored, such as {first.series[1]}"
         return kept
+
+
+def is_tag(leaf: Leaf) -> bool:
+    """Return whether a leaf is the value of a named item. A forecast may name its items by their dates."""
+    return leaf.is_tag and not _DATE.search(leaf.path)
 
 
 def _is_in_table(leaf: Leaf) -> bool:

@@ -57,6 +57,9 @@ class Leaf(Struct, gc=False):
     is_ordinary: bool = False
     """Whether its key is known to name no identifier."""
 
+    is_tag: bool = False
+    """Whether it is the one value of an item with a name of its own."""
+
     @property
     def series(self) -> Series:
         path = self.path or VALUE
@@ -114,7 +117,10 @@ def _members_of(parent: Leaf, members: Members) -> Iterator[Leaf]:
         parent.time_ns,
     )
     for key, inner in with_quality(members):
-        yield Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns)
+        leaf = Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns)
+        if parent.is_tag:
+            leaf.is_tag = plain_key(key) in VALUE_KEYS
+        yield leaf
 
 
 def plain_key(key: str) -> str:

@@ -35,6 +35,7 @@ from appliance.mqtt.messages.parsed import PositionName, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
 from appliance.mqtt.messages.text_rules import why_unfit
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.time_slice import Steps
 
 NAME_METRIC: Final = "$name"
 """The series of text beside those of a position, which says whose values they hold. It is empty after a second name."""
@@ -65,6 +66,7 @@ _NAME_KEYS: Final = (
     "key",
     "register",
     "label",
+    "displayname",
 )
 _QUANTITY_KEYS: Final = ("metric", "measurement", "parameter", "variable")
 _CHANNEL_KEYS: Final = ("channel", "ch")
@@ -81,13 +83,20 @@ _DATA_TYPE: Final = re.compile(
 )
 _TIME_KEYS: Final = (*dict.fromkeys(map(plain_key, TIME_KEYS)), "t", "origin", "datetime", "date")
 
+_UNIT_KEYS: Final = ("u", "unit", "units", "uom")
+_QUALITY_CODE_KEYS: Final = frozenset(("qc", "quality", "qualitycode", "statuscode"))
+"""Gateways give these to tags. What a code means differs between them, so it is stored as a number."""
+
+_OTHER_NAME_KEY: Final = re.compile(r"(?!unit|type|datatype|state|status|quality|file|user|host).+name")
+"""Any other key that names the one value of an item, such as `pointname`. The excluded ones only describe it."""
+
 _ID_KEY: Final = re.compile(r"(?:[_-]ids?|I[dD]s?)\Z")
 _SERIAL: Final = re.compile(r"\A\d++\Z|(?=[a-f]{0,7}\d)[\da-f]{8}", re.ASCII | re.IGNORECASE)
 """An id that a program may have counted or drawn for one row."""
 
 _SENML_VALUES: Final = frozenset(("v", "vs", "vb", "vd", "s"))
-_SENML_BASES: Final = frozenset(("bn", "bt", "bv", "bs", "bver"))
-_SENML_KEYS: Final = _SENML_VALUES | _SENML_BASES | {"n", "u", "bu", "t", "ut"}
+_SENML_BASES: Final = frozenset(("bn", "bt", "bu", "bv", "bs", "bver"))
+_SENML_KEYS: Final = _SENML_VALUES | _SENML_BASES | {"n", "u", "t", "ut"}
 _SENML_RELATIVE_S: Final = 1 << 28
 """A time of SenML below this counts from now (RFC 8428, section 4.5.3)."""
 
@@ -105,6 +114,13 @@ class _Item(Struct):
     is_ahead: bool = False
     is_row: bool = False
     """Whether only its time tells it from the other items."""
+
+    unit: str = ""
+    is_numbered: bool = False
+    """Whether its name ends in an index, because other items have that name too."""
+
+    as_tag: _Item | None = None
+    """The item named by its id, if it is a bare value whose id may be that of a row or of a tag."""
 
 
 class ListItems:
@@ -142,10 +158,13 @@ class ListItems:
             yield from positions_of(parent)
             return
         items: list[_Item] = []
-        groups: dict[str, list[_Item]] = {}
         bases: dict[str, object] = {}
         for position in _flattened(parent):
-            items.append(item := self._item_at(position, bases))
+            items.append(self._item_at(position, bases))
+            yield None
+        items = yield from self._told_by_id_or_unit(items, base or parent)
+        groups: dict[str, list[_Item]] = {}
+        for item in items:
             if item.name or item.is_row or item.is_ahead:
                 groups.setdefault(item.name, []).append(item)
             yield None
@@ -156,30 +175,65 @@ class ListItems:
             yield from self._placed(item, base or parent, is_alone=len(items) == 1)
             yield None
 
+    def _told_by_id_or_unit(self, items: list[_Item], base: Leaf) -> Steps[list[_Item]]:
+        """Return the items, with an id or a unit in the name where this list or an earlier one needs it there."""
+        is_one_time = len(items) > 1 and len({item.time_ns for item in items}) == 1
+        units: dict[str, set[str]] = {}
+        for item in items:
+            if item.name and item.unit:
+                units.setdefault(item.name, set()).add(item.unit)
+        told = []
+        for item in items:
+            other, is_needed = item.as_tag, is_one_time
+            if item.name and item.unit:
+                other, is_needed = replace(item, name=f"{item.name}.{item.unit}"), len(units[item.name]) > 1
+            if other and (is_needed or self._has_series(_with_value_at_name(_whole(other, base), other))):
+                told.append(other)
+            else:
+                told.append(item)
+            yield
+        return told
+
     def _item_at(self, position: Leaf, bases: dict[str, object]) -> _Item:
         if not isinstance(position.value, tuple):
             return _Item(position)
         members = _resolved(with_quality(position.value), bases, self._now_ns)
         content = {plain_key(key): value for key, value in members}
         time = own_time(content, self._now_ns, _TIME_KEYS)
+        time_ns = time.time_ns or self._source_time_ns(content.get("value"))
         quality = quality_of(members)
         has_other_id = any(
             _ID_KEY.search(key[-4:]) and plain_key(key) not in _KNOWN_KEYS for key, _ in members
         )
         may_be_numbered = bool(time.keys or time.unusable) and quality is None
         undated = {key: value for key, value in content.items() if key not in time.keys}
-        parts = _name_parts(undated, has_other_id=has_other_id, may_be_numbered=may_be_numbered)
-        self.has_found |= bool(time.keys or bases) or not _NAMING_KEYS.isdisjoint(content)
-        used = {*parts, *time.keys, plain_key(quality[0]) if quality and parts else None}
-        return _Item(
-            position,
-            tuple(member for member in members if plain_key(member[0]) not in used),
-            ".".join(f"{key}={text}" if text.isdigit() else text for key, text in parts.items()),
-            is_unique=not parts.keys() <= {*_KIND_KEYS},
-            time_ns=time.time_ns,
-            is_ahead=time.ahead_ns is not None,
-            is_row=time.time_ns is not None and not has_other_id and "id" not in content,
-        )
+
+        def named(parts: dict[str, str]) -> _Item:
+            used = {*parts, *time.keys, plain_key(quality[0]) if quality and parts else None}
+            return _Item(
+                position,
+                tuple(member for member in members if plain_key(member[0]) not in used),
+                ".".join(f"{key}={text}" if text.isdigit() else text for key, text in parts.items()),
+                is_unique=not parts.keys() <= {*_KIND_KEYS},
+                time_ns=time_ns,
+                is_ahead=time.ahead_ns is not None,
+                is_row=time_ns is not None and not has_other_id and "id" not in content,
+                unit=_unit_of(content),
+            )
+
+        item = named(_name_parts(undated, has_other_id=has_other_id, may_be_numbered=may_be_numbered))
+        self.has_found |= bool(item.name or time_ns or bases) or not _NAMING_KEYS.isdisjoint(content)
+        own_id = "" if item.name or has_other_id else name_text(content.get("id"))
+        if own_id and _is_bare_value(undated):
+            item.as_tag = named({"id": own_id})
+            if own_id.isdigit() and not _QUALITY_CODE_KEYS.isdisjoint(content):
+                return item.as_tag
+        return item
+
+    def _source_time_ns(self, value: object) -> int | None:
+        """Return the time of an OPC UA data value, which is an object with the value and its time."""
+        content = {plain_key(key): inner for key, inner in value} if isinstance(value, tuple) else {}
+        return own_time(content, self._now_ns, ("sourcetimestamp",)).time_ns
 
     def _placed(self, item: _Item, base: Leaf, *, is_alone: bool) -> list[Leaf]:
         """Return the leaves of an item: under its name, as a row, or else at its position."""
@@ -187,14 +241,13 @@ class ListItems:
         position.time_ns = item.time_ns or position.time_ns
         if not (item.name or item.is_row):
             return [position]
-        path = ".".join(filter(None, (base.path, item.name)))
-        whole = Leaf(base.sensor, path, "", item.members, True, base.list_length, position.time_ns)
+        whole = _whole(item, base)
         if not item.name:
             # Some devices wrap each single reading in a list.
             is_continued = is_alone and self._has_series([position]) and not self._has_series([whole])
             is_described = any(self._is_discovered(leaf.series) for leaf in _first_leaves(position))
             return [position if is_continued or is_described else whole]
-        named = _with_value_at_name(whole)
+        named = _with_value_at_name(whole, item)
         return [position] if self._keeps_position(item, named) else named
 
     def _keeps_position(self, item: _Item, named: list[Leaf]) -> bool:
@@ -212,6 +265,23 @@ class ListItems:
     def _has_series(self, leaves: list[Leaf]) -> bool:
         names = (leaf.series for each in leaves for leaf in _first_leaves(each))
         return any(self._exists(series) or self._is_discovered(series) for series in names)
+
+
+def _whole(item: _Item, base: Leaf) -> Leaf:
+    path = ".".join(filter(None, (base.path, item.name)))
+    return Leaf(base.sensor, path, "", item.members, True, base.list_length, item.position.time_ns)
+
+
+def _unit_of(content: dict[str, object]) -> str:
+    """Return the unit of an item's one value, or "". A number at `u` is a voltage."""
+    units = (content.get(key) for key in _UNIT_KEYS if not VALUE_KEYS.isdisjoint(content))
+    return next((name_text(unit) for unit in units if isinstance(unit, str) and number_of(unit) is None), "")
+
+
+def _is_bare_value(content: dict[str, object]) -> bool:
+    """Return whether an item has one value, and only its id can say what that measures."""
+    others = content.keys() - {"id", *_UNIT_KEYS, *_TIME_KEYS} - _QUALITY_CODE_KEYS
+    return len(others) == 1 and others <= VALUE_KEYS
 
 
 def _first_leaves(root: Leaf) -> Iterator[Leaf]:
@@ -246,6 +316,10 @@ def _name_parts(content: dict[str, object], *, has_other_id: bool, may_be_number
 
     device, name = first(_DEVICE_KEYS) | first(_SENSOR_KEYS), first(_NAME_KEYS) | first(_QUANTITY_KEYS)
     own_id, kind = first(("id",)), first(_KIND_KEYS)
+    if has_value and not (name or own_id):
+        name = first(
+            tuple(key for key in content if key not in _KNOWN_KEYS and _OTHER_NAME_KEY.fullmatch(key))
+        )
     if own_id and may_be_numbered and _SERIAL.search(own_id["id"]):
         own_id, has_other_id = {}, True
     if has_other_id and not (device or name):
@@ -268,7 +342,7 @@ def _tell_apart(group: list[_Item]) -> None:
     if is_forecast or are_channels or _differ_at_one_time(group):
         for index, item in enumerate(group):
             item.name = item.name and f"{item.name}.{index}"
-            item.is_row = False
+            item.is_row, item.is_numbered = False, True
             item.time_ns = None if is_forecast else item.time_ns
 
 
@@ -290,13 +364,16 @@ def _have_common_path(*items: _Item) -> bool:
     return bool(set.intersection(*paths))
 
 
-def _with_value_at_name(whole: Leaf) -> list[Leaf]:
+def _with_value_at_name(whole: Leaf, item: _Item) -> list[Leaf]:
     """Split a named item into its value, which needs no key after the name, and its other members."""
     assert isinstance(whole.value, tuple)
     for index, (key, value) in enumerate(whole.value):
         if plain_key(key) in VALUE_KEYS:
             others = whole.value[:index] + whole.value[index + 1 :]
-            return [replace(whole, key=key, value=value), replace(whole, value=others)]
+            return [
+                replace(whole, key=key, value=value, is_tag=not item.is_numbered),
+                replace(whole, value=others),
+            ]
     return [whole]
 
 
@@ -311,9 +388,15 @@ def _resolved(members: Members, bases: dict[str, object], now_ns: int) -> Member
     )
     if not is_record or not record.keys() <= _SENML_KEYS:
         return members
+    has_name = "n" in record
     bases |= {key: record.pop(key) for key in _SENML_BASES & record.keys()}
     if isinstance(base_name := bases.get("bn"), str) and isinstance(name := record.get("n", ""), str):
         record["n"] = base_name + name
+    if "bu" in bases:
+        record.setdefault("u", bases["bu"])
+    if not has_name and isinstance(name := record.get("n", ""), str) and (unit := _unit_of(record)):
+        # Only the unit says what such a record measures. It counts also while the list has no other unit.
+        record["n"] = f"{name}.{unit}" if name else unit
     if "bt" in bases:
         record.setdefault("t", 0.0)
     for key in ("v", "s", "t"):

@@ -70,6 +70,9 @@ class ParsedMessage(Struct):
     why_cut: str = ""
     """The reason why only the numbers that discovery names are kept, or an empty text."""
 
+    past_limit: str = ""
+    """The explanation for the sender, if a limit has left numbers out."""
+
     def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
         self.counts[reason] += count
         if len(self.omissions) < EXAMPLES_MAX:

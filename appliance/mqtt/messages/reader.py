@@ -34,6 +34,7 @@ from appliance.mqtt.messages.large_messages import (
     TOO_MANY_VALUES,
     VALUES_MAX,
     MessageNumbers,
+    is_tag,
 )
 from appliance.mqtt.messages.leaves import (
     NUMBER,
@@ -300,7 +301,7 @@ class MessageReader:
         unwanted: the paths to skip.
         """
         numbers = MessageNumbers()
-        required, optional = numbers.required, numbers.optional
+        required, optional, tags = numbers.required, numbers.optional, numbers.tags
         self._texts = []
         self._optional_texts = []
         self._dated_texts = {}
@@ -324,7 +325,9 @@ class MessageReader:
                 continue
             leaf.number = number
             kept = optional if leaf.is_optional else required
-            if leaf.time_ns and leaf.path in dated_paths:
+            if is_tag(leaf):
+                tags.append(leaf)
+            elif leaf.time_ns and leaf.path in dated_paths:
                 # The limits are about series, and the further rows of a buffer make none.
                 further_rows.append(leaf)
             elif len(kept) <= VALUES_MAX:
@@ -338,16 +341,16 @@ class MessageReader:
             # Beside other numbers, a list names something else than the sender, such as its gateways.
             self.found.identifiers += self._listed_senders
         if len(required) + len(optional) <= SMALL_VALUES_MAX:
-            return required + optional + further_rows
+            return required + tags + optional + further_rows
         texts = self._texts + self._optional_texts
         kept = yield from numbers.choose(texts, self._is_named, self.found)
         if self._other_content:
-            self.found.why_cut = ""
+            self.found.why_cut = self.found.past_limit = ""
         paths = {leaf.path for leaf in kept}
         rows = [leaf for leaf in further_rows if leaf.path in paths]
         if count := len(further_rows) - len(rows):
             self.found.counts[left_out.REFUSED] += count
-        return kept + rows
+        return kept + tags + rows
 
     def _items_of(self, root: Leaf, parent: Leaf) -> Iterator[Leaf | None]:
         """Yield the items of a list. If that is the whole message, its rows get the series of a single object."""

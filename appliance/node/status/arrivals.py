@@ -85,7 +85,7 @@ class Reason(StrEnum):
     WRONG_TIME = auto()
 
 
-_OF_TOPICS: Final = (Reason.RIGHTS, Reason.NO_READING)
+_OF_TOPICS: Final = (Reason.RIGHTS, Reason.NO_READING, Reason.LIMIT)
 
 
 class Sender(NamedTuple):
@@ -236,10 +236,10 @@ class Arrivals:
             refusals.last_ns, count, shown(detail, DETAIL_CHARACTERS_MAX), command
         )
 
-    def note_topic_stored(self, sender: Sender, topic: str) -> None:
-        """End the refusals of a sender's topic, which has just given a reading."""
+    def note_topic_stored(self, sender: Sender, topic: str, *, lasting: Reason | None = None) -> None:
+        """End the refusals of a sender's topic, which has just given a reading. Those of the kind `lasting` go on."""
         for reason in _OF_TOPICS:
-            if refusals := self._refusals.get((sender, reason)):
+            if reason is not lasting and (refusals := self._refusals.get((sender, reason))):
                 refusals.by_topic.pop(topic[:NAME_CHARACTERS_MAX], None)
 
     def forget_refusal(self, sender: Sender, reason: Reason) -> None:

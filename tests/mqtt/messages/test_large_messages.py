@@ -34,8 +34,9 @@ def metrics(content: object) -> tuple[list[str], int]:
         ({"time": HOURS} | {key: [1.5] * 48 for key in ROW}, 432),
         ({key: dict.fromkeys(HOURS, 1.5) for key in ROW}, 432),
         ([0.3] * 288, 288),
+        ([{"name": f"{hour}.{key}", "value": 1.5} for hour in HOURS for key in ROW], 432),
     ],
-    ids=["texts", "seconds", "milliseconds", "days", "pairs", "columns", "keys", "prices"],
+    ids=["texts", "seconds", "milliseconds", "days", "pairs", "columns", "keys", "prices", "names"],
 )
 def test_a_large_forecast_is_left_out_and_the_rest_is_stored(forecast: object, count: int) -> None:
     assert metrics({"power": 7, "forecast": forecast}) == (["power"], count)
@@ -59,6 +60,10 @@ def test_a_roof_of_panels_is_stored_whole(panels: object) -> None:
 def test_a_list_is_left_out_only_above_both_limits(extra: int) -> None:
     assert bool(metrics([ROW] * (DEVICES_MAX + extra))[0]) is (extra <= 0)
     assert bool(metrics([{"a": 1}] * (SMALL_VALUES_MAX + extra))[0]) is (extra <= 0)
+
+
+def test_tags_stay_beside_a_long_list() -> None:
+    assert metrics({"tags": [{"name": "x", "value": 1}], "wave": [0.5] * 300}) == (["tags.x"], 300)
 
 
 def test_short_lists_of_numbers_stay_beside_a_forecast() -> None:

@@ -117,7 +117,7 @@ BY_POSITION = {
 
 @pytest.mark.parametrize(("content", "expected"), NAMED_OR_DATED.values(), ids=NAMED_OR_DATED)
 def test_an_item_has_its_name_its_time_and_its_quality(content: object, expected: list[str]) -> None:
-    assert numbers(content) == [f"a/b {each}" for each in expected]
+    assert sorted(numbers(content)) == sorted(f"a/b {each}" for each in expected)
 
 
 @pytest.mark.parametrize(("content", "expected"), BY_POSITION.values(), ids=BY_POSITION)
@@ -167,7 +167,7 @@ async def test_a_position_that_discovery_names_keeps_its_series(house) -> None:
     await house.send(
         (CONFIG, {"stat_t": "plc", "val_tpl": "{{ value_json['values'][0].v }}"}), tags(A=1, B=2)
     )
-    assert list(house.node.state.series_names()) == [("plc", "values.0.v"), ("plc", "values.B")]
+    assert sorted(house.node.state.series_names()) == [("plc", "values.0.v"), ("plc", "values.B")]
 
 
 async def test_a_list_of_one_row_keeps_its_series_until_it_is_a_buffer(house) -> None:
