@@ -9,12 +9,15 @@ import click
 from appliance.cli.common import output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.output import changed_field, emit, emit_one
-from appliance.cli.questions import confirm_at_terminal
+from appliance.cli.questions import confirm, confirm_at_terminal
 from appliance.cli.warnings import fetch_warnings, show_warnings
 from appliance.names.from_tags import sensor_name
 from appliance.rpc.methods import LIST_DATABASES, SET_DATABASE
 from raftberry.v1.database_pb2 import Database, ListDatabasesRequest, SetDatabaseRequest
 from raftberry_grpc.connection import Connection
+
+_LOSSES: Final = frozenset({"tokens_out_of_scope", "shorter_keeping"})
+"""The warnings after which writes are refused, or history goes sooner. A script then needs --yes."""
 
 _policy_option: Final = click.option(
     "--policy", default="", metavar="NAME", help="Only this retention policy."
@@ -97,5 +100,8 @@ def list_databases(connection: Connection, output: str) -> None:
 def _warn(connection: Connection, wanted: Database, question: str, *, yes: bool) -> None:
     warnings = fetch_warnings(connection, set_database=wanted)
     show_warnings(warnings or ())
-    if warnings is None or warnings:
+    if warnings is None or any(one.code in _LOSSES for one in warnings):
+        if not yes:
+            confirm(question)
+    elif warnings:
         confirm_at_terminal(question, yes=yes)
