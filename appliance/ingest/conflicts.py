@@ -1,39 +1,47 @@
 """Resolves what made the state refuse a writer's readings: another writer holds their series.
 
 state/settings/writers.py has the rules. The state cannot look at stored readings, so that is done here. Readings that
-are stored already, with the same times and values, show no second source, and are left out. Otherwise the later writer
-gets a twin of the series, and takes along what it has written so far.
+are stored already, with the same times and values, show no second source. They are noted as the writer's too, and left
+out. Otherwise a writer gets a twin of the series, and takes its share of the readings along.
 
-Invariant: a reading is deleted only after its twin has it, and after the twin has stopped its writer's writes to the
-original. Any node can finish a move that another has begun. Loop thread only.
+Invariant: a reading is deleted only after its twin has it. Any node can finish a move that another has begun. Loop
+thread only.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
+from typing import Final
 
 import numpy as np
 from msgspec import Struct, field
 
-from appliance.errors import ConditionFailed
+from appliance.errors import ConditionFailed, SeriesLimitReached
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.readings import FLOAT, INTEGER, STRING, Column, Field, Readings, Series
 from appliance.model import FLOAT_TYPE
 from appliance.names.origin_sets import unpack
-from appliance.names.twins import twin_of
+from appliance.names.twins import is_site, twin_of
 from appliance.node.span_deletes import delete_moved
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from appliance.state import StateMachine
-from appliance.state.settings.writers import Obstacle
+from appliance.state.settings.writers import Obstacle, mover_name
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.batch import KIND_BITS, Batch
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import find
+from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from raftberry.internal.v1.command_pb2 import ChangeHandovers, Operation, ReadingSpan
 
 log = logging.getLogger(__name__)
+
+REPEATS_AT_ONCE: Final = 100
+"""The number of series whose repeats are committed together. A renamed collector may repeat thousands."""
 
 Store = Callable[[str, Readings], Awaitable[None]]
 """Commits all readings for the writer of that name, or raises."""
@@ -48,7 +56,16 @@ class Writer(Struct, frozen=True):
     def series_for(self, state: StateMachine, series: Series) -> Series:
         """Return the series to which this writer's readings for `series` go."""
         twin = twin_of(series[0], self.name), series[1]
-        return twin if series in self.new_twins or state.has_names(*twin) else series
+        if not state.has_names(*twin):
+            keys = key_of(*twin), text_key(key_of(*twin))
+            is_wanted = series in self.new_twins and not any(
+                state.holds_original(self.name, key) for key in keys
+            )
+            return twin if is_wanted else series
+        # Until the twin is complete, the original refuses the readings, and so makes this request finish the move.
+        originals = (state.find_series(*series, is_text=is_text) for is_text in (False, True))
+        leavers = [state.settings.writers.handovers_of(one.series_ref).leaver for one in originals if one]
+        return series if self.name in leavers else twin
 
 
 class Conflicts:
@@ -58,6 +75,9 @@ class Conflicts:
         self._node = node
         self._writer = writer
         self._store = store
+        self._repeats: list[ChangeHandovers] = []
+        self.step_count = 0
+        """The number of changes that it has committed."""
 
     async def resolve(self, batch: Batch, known: KnownFields) -> Column:
         """Clear the way for the readings of a refused batch. Return the positions of those that are stored already."""
@@ -71,30 +91,86 @@ class Conflicts:
         repeated = [np.empty(0, np.int64)]
         for ref, _ in doubtful:
             at = order[in_order.searchsorted(ref) : in_order.searchsorted(ref, "right")]
-            repeated.append(await self._resolve_series(ref, batch, at))
+            # If another request has overtaken this one, the write is refused again and goes on from there.
+            with suppress(ConditionFailed):
+                repeated.append(await self._resolve_series(ref, batch, at))
+            if len(self._repeats) >= REPEATS_AT_ONCE:
+                await self._commit_repeats()
             await maybe_yield()
+        await self._commit_repeats()
         return np.concatenate(repeated)
+
+    async def _commit_repeats(self) -> None:
+        repeats, self._repeats = self._repeats, []
+        commits = (self._commit(target, ChangeHandovers.REPEAT, self._writer.name) for target in repeats)
+        for error in await asyncio.gather(*commits, return_exceptions=True):
+            if error is not None and not isinstance(error, ConditionFailed):
+                raise error
 
     async def _resolve_series(self, ref: int, batch: Batch, at: Column) -> Column:
         """Resolve the conflict of the batch's readings at `at`. Return the positions of those that are stored."""
-        state, writer = self._node.state, self._writer
+        state, name = self._node.state, self._writer.name
         series = state.series_by_ref(ref)
-        obstacle = series and state.obstacle_for(series, writer.name, batch.times[at].min().item())
+        obstacle = series and state.obstacle_for(series, name, batch.times[at].min().item())
         if series is None or obstacle in (None, Obstacle.HAS_TWIN):
             return at[:0]
-        names, handover = series.names, state.open_handover(series)
-        is_successor = handover is not None and handover.writer == writer.name
-        # The readings of a successor may yet move away, so they stand in for no others.
-        others_end = handover.since_unix_nano if handover else series.last_time
-        overlapping = at[batch.times[at] <= others_end]
-        if len(overlapping) and await self._are_stored(names, series.is_text, batch, overlapping):
-            return overlapping
-        if handover is not None and (is_successor or obstacle is Obstacle.RETURNS):
-            await self._move(ref, handover.writer)
-        if obstacle is not Obstacle.RETURNS:
-            writer.new_twins.add(names)
-            _log_twin(names, writer.name)
+        if obstacle is Obstacle.MOVING:
+            await self._finish_move(ref)
+            return at[:0]
+        writers = state.settings.writers
+        target = ChangeHandovers(sensor=series.names[0], metric=series.names[1], is_text=series.is_text)
+        handovers = writers.handovers_of(ref).handovers
+        own = handovers[-1] if writers.is_holder(name, ref) else None
+        # A copy of another's readings in a site's twin would be shown twice.
+        share = [] if is_site(name) else writers.share(series, name)
+        overlapping = at[batch.times[at] <= (own.since_unix_nano if own else series.last_time)]
+        if len(overlapping) and await self._are_stored(series.names, series.is_text, batch, overlapping):
+            times = np.unique(batch.times[overlapping])
+            is_shared = np.any([(span.first <= times) & (times <= span.last) for span in share], axis=0)
+            if is_site(name) or is_shared.all():
+                return overlapping
+            before = own.repeated if own and own.HasField("repeated") else None
+            if obstacle is Obstacle.OVERLAPS and await self._has_no_gap(target, times, before):
+                # They are left out only at the next try, when no other writer can have changed them since the test.
+                target.repeated.first_unix_nano, target.repeated.last_unix_nano = times[[0, -1]].tolist()
+                self._repeats.append(target)
+                return at[:0]
+        leaver = handovers[-1].writer if obstacle is Obstacle.RETURNS else name
+        if leaver == name and not (own or share):
+            self._writer.new_twins.add((target.sensor, target.metric))
+            _log_twin((target.sensor, target.metric), name)
+            return at[:0]
+        if is_site(leaver):
+            await self._commit(target, ChangeHandovers.LEAVE_WITH_APPENDED, leaver)
+        elif own and own.HasField("first_unix_nano"):
+            await self._commit(target, ChangeHandovers.LEAVE_WITH_ALL, leaver)
+        else:
+            await self._commit(target, ChangeHandovers.LEAVE, leaver)
+        await self._finish_move(ref)
+        if leaver == name:
+            # If it had no readings to take along, its twin does not exist yet.
+            self._writer.new_twins.add((target.sensor, target.metric))
         return at[:0]
+
+    async def _commit(self, target: ChangeHandovers, step: ChangeHandovers.Step, writer: str) -> None:
+        operation = Operation(change_handovers=target, writer=writer)
+        operation.change_handovers.step = step
+        await self._node.write(operation, deadline_ns=None)
+        self.step_count += 1
+
+    async def _has_no_gap(self, target: ChangeHandovers, times: Column, before: ReadingSpan | None) -> bool:
+        """Return whether these sorted times and those repeated before make one span without any other reading."""
+        first, last = times[[0, -1]].tolist()
+        spans = [Span(first, last)]
+        if before is not None:
+            spans = [Span(first, before.first_unix_nano - 1), Span(before.last_unix_nano + 1, last)]
+        for span in (span for span in spans if span.first <= span.last):
+            spec = _query((target.sensor, target.metric), target.is_text, span)
+            async with aclosing(await self._node.query(spec)) as result:
+                async for chunks in result:
+                    if not all(find(chunk.times, times)[1].all() for chunk in chunks):
+                        return False
+        return True
 
     async def _are_stored(self, names: Series, is_text: bool, batch: Batch, at: Column) -> bool:
         """Return whether a series has each of the batch's readings at `at`, with the same value."""
@@ -117,44 +193,42 @@ class Conflicts:
                     found_count += len(sent)
         return found_count == len(at)
 
-    async def _move(self, ref: int, successor: str) -> None:
-        """Move the readings that a successor has written to a series into its twin, unless another request has."""
-        try:
-            # The successor may write on until its twin exists, which the first copy creates.
-            is_stopped = False
-            while not is_stopped:
-                state = self._node.state
-                series = state.series_by_ref(ref)
-                handover = state.open_handover(series) if series else None
-                if series is None or handover is None or series.last_time <= handover.since_unix_nano:
-                    return
-                names, is_text = series.names, series.is_text
-                span = Span(handover.since_unix_nano + 1, series.last_time)
-                twin = Field(
-                    (twin_of(names[0], successor), names[1]),
-                    b"".join(unpack(series.packed_origins).kept[-1:]),
-                )
-                is_stopped = state.has_names(*twin.series)
-                if not await self._copy(ref, _query(names, is_text, span), twin, successor):
-                    return
-            await delete_moved(self._node, names, span, is_text=is_text, writer=successor)
-            _log_twin(names, successor)
-        except ConditionFailed:
-            # Another request has finished the move. If not, the write is refused again, and goes on with it.
+    async def _finish_move(self, ref: int) -> None:
+        """Copy to the leaver's twin what it lacks, and delete what the leaver has appended. Raises ConditionFailed."""
+        state = self._node.state
+        series, record = state.series_by_ref(ref), state.settings.writers.handovers_of(ref)
+        if series is None or not (leaver := record.leaver):
             return
+        names, is_text = series.names, series.is_text
+        target = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
+        twin = Field((twin_of(names[0], leaver), names[1]), b"".join(unpack(series.packed_origins).kept[-1:]))
+        taken = [Span(span.first_unix_nano, span.last_unix_nano) for span in record.taken]
+        is_holder = state.settings.writers.is_holder(leaver, ref)
+        since = record.handovers[-1].since_unix_nano if is_holder else TIME_MAX
+        # Copies go in the order of time. Those that will be deleted are never taken for done.
+        copied = state.find_series(*twin.series, is_text=is_text)
+        done = min(copied.last_time, since) if copied else TIME_MIN - 1
+        try:
+            for span in taken:
+                if (first := max(span.first, done + 1)) <= span.last:
+                    await self._copy(
+                        _query(names, is_text, Span(first, span.last)), twin, mover_name(ref, leaver)
+                    )
+                    done = span.last
+        except SeriesLimitReached:
+            await self._commit(target, ChangeHandovers.CANCEL, leaver)
+            raise
+        if since < done:
+            await delete_moved(self._node, names, Span(since + 1, done), is_text=is_text, writer=leaver)
+        await self._commit(target, ChangeHandovers.END, leaver)
+        _log_twin(names, leaver)
 
-    async def _copy(self, ref: int, spec: QuerySpec, twin: Field, successor: str) -> bool:
-        """Copy the result of a query into a twin, and return whether it had readings. Raises ConditionFailed."""
-        has_copied = False
+    async def _copy(self, spec: QuerySpec, twin: Field, mover: str) -> None:
+        """Copy the result of a query into a twin. Raises ConditionFailed if the move has ended."""
         async with aclosing(await self._node.query(spec)) as result:
-            # After the end of the handover, the span would have readings of the former holder.
-            state = self._node.state
-            state.settings.writers.check_move(state.series_by_ref(ref), successor)
             async for chunks in result:
                 for chunk in (chunk for chunk in chunks if len(chunk.times)):
-                    await self._store(successor, _readings_of(chunk, twin))
-                    has_copied = True
-        return has_copied
+                    await self._store(mover, _readings_of(chunk, twin))
 
 
 def _query(names: Series, is_text: bool, span: Span) -> QuerySpec:

@@ -50,6 +50,11 @@ def split_twin(sensor: str) -> tuple[str, str]:
     return (original, writer) if original and writer.startswith((_DATABASE, _SITE)) else (sensor, "")
 
 
+def is_site(writer: str) -> bool:
+    """Return whether a writer is a site. InfluxQL shows its twins beside their originals, and not in their place."""
+    return writer.startswith(_SITE)
+
+
 def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> Callable[[str, str], bool]:
     """Return a test of whether a sensor and a metric are one of these writers' own twins, or shared with one of them.
 
@@ -59,7 +64,7 @@ def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> 
     def is_theirs(sensor: str, metric: str) -> bool:
         if writer := split_twin(sensor)[1]:
             # The tags of a site's lines tell them apart within any database.
-            return writer in writers or writer.startswith(_SITE)
+            return writer in writers or is_site(writer)
         # A roll-up goes with its source.
         metrics = {metric, metric.partition("@")[0]}
         return not all(any(exists(twin_of(sensor, one), name) for name in metrics) for one in writers)

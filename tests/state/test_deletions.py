@@ -164,8 +164,16 @@ DELETIONS = {
 }
 """Each way to delete something of the house, with the words that go."""
 
-TESTED_ELSEWHERE = {"write", "write_listed", "write_one", "write_batch", "roll_up", "turn_alarms"}
-"""The kinds with packed columns or computed fields. They delete nothing, and the models restart among them."""
+TESTED_ELSEWHERE = {
+    "write",
+    "write_listed",
+    "write_one",
+    "write_batch",
+    "roll_up",
+    "turn_alarms",
+    "change_handovers",
+}
+"""The kinds with packed columns or computed fields, or that need those before them. Their own tests restart."""
 
 
 class House(Cluster):

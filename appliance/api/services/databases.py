@@ -7,10 +7,11 @@ from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.repeatable import commit_if_changed
 from appliance.errors import InvalidArgument
 from appliance.limits import ORIGINS_PER_REQUEST_MAX
-from appliance.names.buckets import prefixed
+from appliance.names.buckets import Bucket, prefixed
 from appliance.names.from_tags import series_name
 from appliance.names.origins import FIELD_TYPES, encode_source, with_field
 from appliance.names.spelling import composed, kept_name
+from appliance.names.twins import writer_of
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
 from raftberry.internal.v1.command_pb2 import AddOrigins, Operation
@@ -69,6 +70,7 @@ class DatabaseService(Service):
                 metric=metric,
                 origin=with_field(source, origin.field, FIELD_TYPES[origin.field_type]),
                 last_unix_nano=one.last_time_unix_nano,
+                writer=writer_of(Bucket(one.database)) if one.database else "",
             )
             await maybe_yield()
         outcome = await self._node.commit(Operation(add_origins=added), deadline_ns=deadline_ns(context))

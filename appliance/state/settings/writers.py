@@ -1,21 +1,21 @@
 """Which writer holds each series, so that two databases never mix their readings or replace each other's.
 
-The first writer of a series holds it. Another one that only appends takes it over, since the database may have been
-renamed. That begins a *handover*. If the former holder returns before the handover is settled, the two are different
-sources. A write that is refused here changes nothing, and its node resolves the conflict (ingest/conflicts.py).
+The first writer of a series holds it. Another one may take it over (handovers.py). If a former holder returns before
+that is settled, the two are different sources. A write that is refused here changes nothing, and its node resolves the
+conflict (ingest/conflicts.py).
 
     key           value, after the format byte 1
     w CHUNK       the holders of 256 refs
-    x REF         Handover
+    x REF         Handovers
     y WRITER      WriterRecord
 
-Invariant: while a handover is open, the holder's readings are exactly those after `since`. A write without a writer is
-never refused here. Loop thread only.
+Invariant: while a handover is open, no writer changes the readings before it. While a writer moves to its twin, no
+writer changes the series at all. A write without a writer is never refused here. Loop thread only.
 """
 
 from __future__ import annotations
 
-import zlib
+from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -25,28 +25,27 @@ from numpy.typing import NDArray
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.twins import split_twin, twin_of
 from appliance.state.broker.record_set import RecordSet
-from appliance.state.record_format import FORMAT, copy_of, record_of
-from appliance.times.nanoseconds import DAY_NS, TIME_MIN
+from appliance.state.record_format import FORMAT, record_of
+from appliance.state.settings.handovers import UNKNOWN, mark_of, open_handovers, share_of
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
-from appliance.tsdb.encoding.series_keys import key_of, text_key
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of, text_key
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
-from raftberry.internal.v1.command_pb2 import Handover, WriterRecord
+from raftberry.internal.v1.command_pb2 import AddOrigins, ChangeHandovers, Handover, Handovers, WriterRecord
 
 _HOLDERS: Final = b"w"
-_HANDOVER: Final = b"x"
+_HANDOVERS: Final = b"x"
 _WRITER: Final = b"y"
-WRITER_KINDS: Final = (_HOLDERS, _HANDOVER, _WRITER)
+WRITER_KINDS: Final = (_HOLDERS, _HANDOVERS, _WRITER)
 
-SETTLED_AFTER_NS: Final = 7 * DAY_NS
-"""The span of readings after which a successor keeps a series. Even a weekly writer would have returned by then."""
+HANDOVERS_MAX: Final = 8
+"""The most handovers that a series remembers. While all are open, a further writer gets a twin at once."""
 
-SETTLED_AFTER_READINGS: Final = 10_000
-"""The number of readings after which it does so too. It bounds what a return has to move."""
-
+_MOVER: Final = "move:"
 _CHUNK_REFS: Final = 256
 _MARK: Final = np.dtype("<u4")
-_NO_RECORD: Final = WriterRecord(since_max_unix_nano=TIME_MIN)
 
 Column = NDArray[np.int64]
 
@@ -54,34 +53,38 @@ Column = NDArray[np.int64]
 class Obstacle(Enum):
     """The reason why a writer may not write to a series."""
 
+    MOVING = auto()
+    """Some writer has not finished its move to its twin."""
+
     HAS_TWIN = auto()
     OVERLAPS = auto()
     """It brings readings among those of another writer."""
 
-    IS_THIRD = auto()
-    """The series is being handed over between two others."""
+    CROWDED = auto()
+    """The series has too many open handovers."""
 
     RETURNS = auto()
-    """It held the series before, which now has readings of a successor."""
+    """It held the series before, and a successor has not settled yet."""
 
 
 class Claim(NamedTuple):
-    """What a write does to a series that its writer does not simply hold."""
+    """A series that a writer holds from now on, and its new handovers if they change."""
 
     ref: int
-    handover: Handover | None = None
+    record: Handovers | None = None
 
 
 class WriterTable:
-    """The holders of all series by their refs, four bytes each, and the handovers."""
+    """The holders of all series by their refs, twelve bytes each, and their handovers, which stay encoded."""
 
     def __init__(self, records: RecordSet) -> None:
         self._records = records
         self._holders = np.zeros(1, _MARK)
         """The mark of each ref's holder, or 0. The last item is always 0, and stands for all later refs."""
 
-        self._handovers: dict[int, Handover] = {}
-        self._writers: dict[str, WriterRecord] = {}
+        self._guards = np.full(1, TIME_MIN)
+        """For each ref, the time after which its holder's readings need no closer look."""
+
         self.has_twins = False
         """Whether any writer has ever had a twin."""
 
@@ -89,21 +92,15 @@ class WriterTable:
 
     def holds_one(self, writer: str, ref: int, time: int) -> bool:
         """Return whether `doubtful` would find nothing for this one reading."""
-        if ref >= len(self._holders) or self._holders.item(ref) != _mark_of(writer):
-            return False
-        record = self._writers.get(writer, _NO_RECORD)
-        return ref not in self._handovers or (time > record.since_max_unix_nano and not record.has_twins)
+        return self.is_holder(writer, ref) and time > self._guards.item(ref)
 
     def doubtful(self, writer: str, refs: Column, times: Column) -> list[tuple[int, int]]:
         """Return the series of a write that need a closer look, each with the earliest time that the write gives it.
 
         Most writes have none. A ref of 0 stands for a new series.
         """
-        is_doubtful = self._holders.take(refs, mode="clip") != _mark_of(writer)
-        if (record := self._writers.get(writer)) and self._handovers:
-            early = refs if record.has_twins else refs[times <= record.since_max_unix_nano]
-            if handed_over := self._handovers.keys() & early.tolist():
-                is_doubtful |= np.isin(refs, list(handed_over))
+        is_doubtful = self._holders.take(refs, mode="clip") != mark_of(writer)
+        is_doubtful |= times <= self._guards.take(refs, mode="clip")
         if not np.count_nonzero(is_doubtful):
             return []
         refs, times = refs[is_doubtful], times[is_doubtful]
@@ -112,42 +109,50 @@ class WriterTable:
         return list(zip(distinct.tolist(), times[by_time[firsts]].tolist(), strict=True))
 
     def is_holder(self, writer: str, ref: int) -> bool:
-        return self._holder_of(ref) == _mark_of(writer)
+        return self._holder_of(ref) == mark_of(writer)
 
-    def open_handover(self, table: SeriesTable, series: Series) -> Handover | None:
-        """Return the handover of a series, unless it is settled. One whose readings have begun to move never is."""
-        handover = self._handovers.get(series.series_ref)
-        if handover is None:
-            return None
-        is_settled = (
-            series.last_time - handover.first_unix_nano > SETTLED_AFTER_NS
-            or series.reading_count - handover.reading_count > SETTLED_AFTER_READINGS
-        )
-        return None if is_settled and not has_twin(table, *series.names, handover.writer) else handover
+    def handovers_of(self, ref: int) -> Handovers:
+        """Return a copy of the handovers of a series."""
+        return Handovers.FromString(self._records.values.get(_HANDOVERS + ref.to_bytes(8), FORMAT)[1:])
+
+    def share(self, series: Series, writer: str) -> list[Span]:
+        """Return the spans of the readings that a writer must go on reading, if it gets a twin."""
+        if handovers := self.handovers_of(series.series_ref).handovers:
+            return share_of(handovers, series, mark_of(writer))
+        is_own = self._holder_of(series.series_ref) in (UNKNOWN, mark_of(writer))
+        return [Span(TIME_MIN, series.last_time)] if is_own else []
 
     def obstacle(self, table: SeriesTable, series: Series, writer: str, first_time: int) -> Obstacle | None:
         """Return why a writer may not write readings from `first_time` on to a series, or None if it may."""
-        holder, mark = self._holder_of(series.series_ref), _mark_of(writer)
-        handover = self.open_handover(table, series)
-        if holder == mark and handover is None:
-            return None
+        record = self.handovers_of(series.series_ref)
+        if record.leaver:
+            return Obstacle.MOVING
+        opened = open_handovers(record.handovers, series)
+        if self.is_holder(writer, series.series_ref):
+            return Obstacle.OVERLAPS if opened and first_time <= opened[0].since_unix_nano else None
         if has_twin(table, *series.names, writer):
             return Obstacle.HAS_TWIN
-        if not holder:
+        if self._is_free(series):
             return None
-        if handover is not None:
-            if holder == mark:
-                return Obstacle.OVERLAPS if first_time <= handover.since_unix_nano else None
-            if handover.former == mark:
-                return Obstacle.RETURNS if series.last_time > handover.since_unix_nano else None
-            return Obstacle.IS_THIRD
+        if any(handover.former == mark_of(writer) for handover in opened):
+            return Obstacle.RETURNS
+        if len(opened) == HANDOVERS_MAX:
+            return Obstacle.CROWDED
         return Obstacle.OVERLAPS if first_time <= series.last_time else None
 
     def check_move(self, series: Series | None, writer: str) -> None:
-        """Raise ConditionFailed unless a series still has the readings of this successor, so that they may go."""
-        handover = self._handovers.get(series.series_ref) if series else None
-        if handover is None or handover.writer != writer:
-            raise ConditionFailed("these readings were moved already: nothing was deleted")
+        """Raise ConditionFailed unless this writer is moving from the series to its twin."""
+        if series is None or self.handovers_of(series.series_ref).leaver != writer:
+            raise ConditionFailed("these readings were moved already: nothing was changed")
+
+    def holds_original(self, table: SeriesTable, writer: str, key: SeriesKey) -> bool:
+        """Return whether a series would be a writer's twin of one that it holds. It would hide readings from it."""
+        sensor, metric = names_of(key)
+        original, owner = split_twin(sensor)
+        if owner != writer:
+            return False
+        series = table.find(original, metric, is_text=key != key_of(sensor, metric))
+        return series is not None and self.is_holder(writer, series.series_ref)
 
     def claims(self, table: SeriesTable, writer: str, refs: Column, times: Column) -> list[Claim]:
         """Return what a write changes here, for `take`. Raises ConditionFailed if a series has an obstacle."""
@@ -157,77 +162,164 @@ class WriterTable:
                 continue
             if self.obstacle(table, series, writer, first_time):
                 raise ConditionFailed(f"another database writes series {series.name}: nothing was written")
-            holder, is_open = self._holder_of(ref), self.open_handover(table, series) is not None
-            if holder == _mark_of(writer):
-                if not is_open:
-                    claims.append(Claim(ref))
-            elif is_open or not holder:
+            if self._is_free(series):
                 claims.append(Claim(ref))
-            else:
-                handover = Handover(
-                    writer=writer,
-                    former=holder,
-                    since_unix_nano=series.last_time,
-                    first_unix_nano=first_time,
-                    reading_count=series.reading_count,
-                )
-                claims.append(Claim(ref, handover))
+                continue
+            record = self._handed_to(series, writer)
+            if record.handovers and not record.handovers[-1].HasField("first_unix_nano"):
+                record.handovers[-1].first_unix_nano = first_time
+                claims.append(Claim(ref, record))
         return claims
 
     # Changes
 
     def take(self, table: SeriesTable, writer: str, claims: list[Claim]) -> None:
-        """Make a writer the holder of series, and begin or end their handovers."""
-        before = self._writers.get(writer, _NO_RECORD)
-        since_max, has_twins = before.since_max_unix_nano, before.has_twins
-        for ref, handover in claims:
-            key = _HANDOVER + ref.to_bytes(8)
-            if handover is not None:
-                self._handovers[ref] = handover
-                self._records.put(key, record_of(handover))
-                since_max = max(since_max, handover.since_unix_nano)
-            elif self._handovers.pop(ref, None) is not None:
-                self._records.delete(key)
-            series = series_by_ref(table, ref)
-            has_twins = has_twins or (series is not None and split_twin(series.sensor)[1] == writer)
-        refs = [claim.ref for claim in claims]
-        self._reserve(max(refs))
-        self._holders[refs] = _mark_of(writer)
-        for chunk in {ref // _CHUNK_REFS for ref in refs}:
-            self._records.put(_HOLDERS + chunk.to_bytes(8), FORMAT + self._chunk(chunk).tobytes())
-        after = WriterRecord(since_max_unix_nano=since_max, has_twins=has_twins)
-        if after != before:
-            self._note_writer(writer, after)
-            self._records.put(_WRITER + writer.encode(), record_of(after))
+        """Make a writer the holder of series."""
+        self._hold([claim.ref for claim in claims], mark_of(writer))
+        for ref, record in claims:
+            if record is not None:
+                self._put(ref, record)
+            elif (series := series_by_ref(table, ref)) and split_twin(series.sensor)[1] == writer:
+                self._note_twin(writer)
+
+    def take_imported(self, table: SeriesTable, origins: Iterable[AddOrigins.Added]) -> None:
+        """Give the series that an import has begun to the writers that it names. Call it before they get origins."""
+        for added in origins:
+            for is_text in (False, True):
+                series = table.find(added.sensor, added.metric, is_text=is_text)
+                if added.writer and series is not None and self._is_free(series):
+                    self._hold([series.series_ref], mark_of(added.writer))
+
+    def change(self, table: SeriesTable, writer: str, change: ChangeHandovers) -> None:
+        """Apply a step of a conflict's resolution. Raises ConditionFailed if another request has overtaken it."""
+        found = table.find(change.sensor, change.metric, is_text=change.is_text)
+        series = found and series_by_ref(table, found.series_ref)
+        if series is None or not writer:
+            raise ConditionFailed("the series is gone: nothing was changed")
+        if change.step in (ChangeHandovers.END, ChangeHandovers.CANCEL):
+            self._end_move(table, series, writer, is_complete=change.step == ChangeHandovers.END)
+            return
+        obstacle = self.obstacle(table, series, writer, TIME_MIN)
+        if change.step == ChangeHandovers.REPEAT and obstacle is Obstacle.OVERLAPS:
+            record = self._handed_to(series, writer)
+            handover, sent = record.handovers[-1], change.repeated
+            before = handover.repeated if handover.HasField("repeated") else sent
+            handover.repeated.first_unix_nano = min(before.first_unix_nano, sent.first_unix_nano)
+            handover.repeated.last_unix_nano = max(before.last_unix_nano, sent.last_unix_nano)
+            self.take(table, writer, [Claim(series.series_ref, record)])
+        elif change.step != ChangeHandovers.REPEAT and obstacle in (Obstacle.OVERLAPS, Obstacle.CROWDED):
+            self._begin_move(series, writer, change.step)
+        else:
+            raise ConditionFailed(f"the writers of series {series.name} have changed: nothing was changed")
 
     def load(self, key: bytes, content: bytes) -> None:
-        """Load a record of a checkpoint. Raises DecodeError, UnicodeDecodeError or InvalidArgument."""
+        """Load a record of a checkpoint. Raises DecodeError or InvalidArgument."""
         kind, name = key[:1], key[1:]
         if kind == _WRITER:
-            self._note_writer(name.decode(), copy_of(WriterRecord.FromString(content)))
-        elif kind == _HANDOVER:
-            self._handovers[int.from_bytes(name)] = copy_of(Handover.FromString(content))
-        elif len(name) != 8 or any(name[:5]) or len(content) != _CHUNK_REFS * _MARK.itemsize:
+            self.has_twins |= WriterRecord.FromString(content).has_twins
+        elif len(name) != 8 or any(name[:4]):
+            raise InvalidArgument("holders", "the record has a wrong number")
+        elif kind == _HANDOVERS:
+            self._guard(int.from_bytes(name), Handovers.FromString(content))
+        elif name[4] or len(content) != _CHUNK_REFS * _MARK.itemsize:
             raise InvalidArgument("holders", "the record has a wrong size or number")
         else:
             self._reserve(int.from_bytes(name) * _CHUNK_REFS)
             self._chunk(int.from_bytes(name))[:] = np.frombuffer(content, _MARK)
 
-    def _note_writer(self, writer: str, record: WriterRecord) -> None:
-        self._writers[writer] = record
-        self.has_twins |= record.has_twins
+    def _begin_move(self, series: Series, writer: str, step: int) -> None:
+        record = self.handovers_of(series.series_ref)
+        spans = self.share(series, writer)
+        if self.is_holder(writer, series.series_ref) and step != ChangeHandovers.LEAVE:
+            is_all = step == ChangeHandovers.LEAVE_WITH_ALL
+            spans = [Span(TIME_MIN if is_all else record.handovers[-1].since_unix_nano + 1, series.last_time)]
+        record.leaver = writer
+        for span in spans:
+            record.taken.add(first_unix_nano=span.first, last_unix_nano=span.last)
+        self._put(series.series_ref, record)
+        self._note_twin(writer)
+
+    def _end_move(self, table: SeriesTable, series: Series, writer: str, *, is_complete: bool) -> None:
+        self.check_move(series, writer)
+        if not is_complete and has_twin(table, *series.names, writer):
+            raise ConditionFailed("the twin exists already: nothing was changed")
+        ref = series.series_ref
+        handovers = list(self.handovers_of(ref).handovers)
+        if is_complete and self.is_holder(writer, ref):
+            self._hold([ref], handovers.pop().former)
+        self._put(ref, Handovers(handovers=handovers))
+
+    def _is_free(self, series: Series) -> bool:
+        """Return whether a series has no readings of any database, or is a twin that its writer has yet to take."""
+        if self._holder_of(series.series_ref) != UNKNOWN:
+            return False
+        return not series.packed_origins or bool(split_twin(series.sensor)[1])
+
+    def _handed_to(self, series: Series, writer: str) -> Handovers:
+        """Return the handovers of a series, with one more unless this writer holds it."""
+        record = self.handovers_of(series.series_ref)
+        if not self.is_holder(writer, series.series_ref):
+            if len(record.handovers) == HANDOVERS_MAX:
+                del record.handovers[: HANDOVERS_MAX - len(open_handovers(record.handovers, series))]
+            record.handovers.append(
+                Handover(
+                    writer=writer,
+                    former=self._holder_of(series.series_ref),
+                    since_unix_nano=series.last_time,
+                    reading_count=series.reading_count,
+                )
+            )
+        return record
+
+    def _put(self, ref: int, record: Handovers) -> None:
+        if record.ByteSize():
+            self._records.put(_HANDOVERS + ref.to_bytes(8), record_of(record))
+        else:
+            self._records.delete(_HANDOVERS + ref.to_bytes(8))
+        self._guard(ref, record)
+
+    def _guard(self, ref: int, record: Handovers) -> None:
+        self._reserve(ref)
+        last = record.handovers[-1] if record.handovers else None
+        if record.leaver or (last is not None and not last.HasField("first_unix_nano")):
+            self._guards[ref] = TIME_MAX
+        else:
+            self._guards[ref] = TIME_MIN if last is None else last.since_unix_nano
+
+    def _hold(self, refs: list[int], mark: int) -> None:
+        self._reserve(max(refs))
+        self._holders[refs] = mark
+        for chunk in {ref // _CHUNK_REFS for ref in refs}:
+            self._records.put(_HOLDERS + chunk.to_bytes(8), FORMAT + self._chunk(chunk).tobytes())
+
+    def _note_twin(self, writer: str) -> None:
+        self.has_twins = True
+        self._records.put(_WRITER + writer.encode(), record_of(WriterRecord(has_twins=True)))
 
     def _holder_of(self, ref: int) -> int:
-        return int(self._holders.item(ref)) if ref < len(self._holders) else 0
+        return int(self._holders.item(ref)) if ref < len(self._holders) else UNKNOWN
 
     def _chunk(self, number: int) -> NDArray[np.uint32]:
         return self._holders[number * _CHUNK_REFS : (number + 1) * _CHUNK_REFS]
 
     def _reserve(self, ref: int) -> None:
-        """Let the holders cover the whole chunk of a ref."""
+        """Let the holders and guards cover the whole chunk of a ref."""
         missing = (ref // _CHUNK_REFS + 1) * _CHUNK_REFS + 1 - len(self._holders)
         if missing > 0:
-            self._holders = np.append(self._holders, np.zeros(max(missing, len(self._holders) // 4), _MARK))
+            missing = max(missing, len(self._holders) // 4)
+            self._holders = np.append(self._holders, np.zeros(missing, _MARK))
+            self._guards = np.append(self._guards, np.full(missing, TIME_MIN))
+
+
+def mover_name(ref: int, leaver: str) -> str:
+    """Return the writer of the copies from a series to a leaver's twin. It may write only during that move."""
+    return f"{_MOVER}{ref}:{leaver}"
+
+
+def split_mover(writer: str) -> tuple[int, str] | None:
+    """Return the ref and the leaver in a name of `mover_name`, or None for any other writer."""
+    ref, _, leaver = writer.removeprefix(_MOVER).partition(":")
+    return (int(ref), leaver) if writer.startswith(_MOVER) and ref.isdecimal() else None
 
 
 def has_twin(table: SeriesTable, sensor: str, metric: str, writer: str) -> bool:
@@ -244,7 +336,3 @@ def series_by_ref(table: SeriesTable, ref: int) -> Series | None:
     """Return the series of a ref, if it has readings."""
     row = table.stats.row_of(ref)
     return Series(table.stats, row) if row is not None and table.stats.kind[row] > NO_KIND else None
-
-
-def _mark_of(writer: str) -> int:
-    return zlib.crc32(writer.encode()) or 1

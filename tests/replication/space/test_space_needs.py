@@ -27,6 +27,7 @@ NEITHER = {
     *("set_alarm", "delete_alarm", "set_alarm_target", "delete_alarm_target", "mute_alarm"),
     *("turn_alarms", "take_notices", "close_notices", "report_node"),
     *("set_owner_fields", "change_views", "set_prices", "set_device_change", "change_corrections"),
+    "change_handovers",
 }
 # No node proposes `write_listed`, which only stored logs hold.
 KINDS = [field.name for field in Operation.DESCRIPTOR.oneofs[0].fields if field.name != "write_listed"]

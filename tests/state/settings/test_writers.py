@@ -9,8 +9,10 @@ from appliance.errors import ConditionFailed
 from appliance.names.policies import Policy
 from appliance.names.twins import split_twin, twin_of
 from appliance.state.retention.policies import set_policy
-from appliance.state.settings.writers import SETTLED_AFTER_READINGS
+from appliance.state.settings.handovers import SETTLED_AFTER_READINGS
+from appliance.state.settings.writers import mover_name
 from raftberry.internal.v1 import command_pb2
+from raftberry.internal.v1.command_pb2 import ChangeHandovers
 from tests.state.fakes import Cluster, write
 
 
@@ -35,6 +37,11 @@ def is_moved(node: Cluster, writer: str, first: int, last: int) -> bool:
     return node.apply(command_pb2.Operation(delete_readings=delete, writer=writer)).results[0].error is None
 
 
+def is_done(node: Cluster, writer: str, step: int) -> bool:
+    change = ChangeHandovers(sensor="s", metric="m", step=step)
+    return node.apply(command_pb2.Operation(change_handovers=change, writer=writer)).results[0].error is None
+
+
 @pytest.mark.parametrize("count", [1, 2, 500])
 def test_a_successor_only_appends_and_nobody_else_writes_until_its_readings_have_moved(count: int) -> None:
     def at(time: int) -> list[int]:
@@ -47,12 +54,19 @@ def test_a_successor_only_appends_and_nobody_else_writes_until_its_readings_have
     node.reopen()
     assert is_taken(node, "db:b", at(11))
     assert not is_taken(node, "db:b", at(10))
-    assert not is_taken(node, "db:c", at(20))
     assert not is_taken(node, "db:a", at(20))
-    assert is_taken(node, "db:b", at(11), "s@db:b")
-    assert not is_taken(node, "db:b", at(12))
-    assert not is_taken(node, "db:a", at(20))
+    assert not is_taken(node, "db:b", at(11), "s@db:b")
+    assert not is_done(node, "db:a", ChangeHandovers.LEAVE)
+    assert is_done(node, "db:b", ChangeHandovers.LEAVE)
+    node.reopen()
+    mover = mover_name(1, "db:b")
+    assert is_taken(node, mover, at(11), "s@db:b")
+    assert not is_done(node, "db:b", ChangeHandovers.CANCEL)
     assert is_moved(node, "db:b", 11, 11)
+    assert not any(is_taken(node, writer, at(20)) for writer in ("db:a", "db:b", "db:c"))
+    assert is_done(node, "db:b", ChangeHandovers.END)
+    node.reopen()
+    assert not is_taken(node, mover, at(11), "s@db:b")
     assert is_taken(node, "db:a", at(11))
     assert not is_moved(node, "db:b", 11, 11)
     assert not is_taken(node, "db:b", at(30))
@@ -86,8 +100,7 @@ def test_the_records_have_their_golden_bytes() -> None:
     assert is_taken(node, "db:b", [11])
     assert [(key.hex(), value.rstrip(b"\0").hex()) for key, value in node.state.settings.records()] == [
         ("770000000000000000", "01000000000b7e4658"),
-        ("780000000000000001", "010a0464623a6215b12f4fc1190a00000000000000210b000000000000002801"),
-        ("7964623a62", "01090a"),
+        ("780000000000000001", "010a1f0a0464623a6215b12f4fc1190a00000000000000210b000000000000002801"),
     ]
 
 

@@ -1,0 +1,71 @@
+"""The handovers of one series: which of them are still open, and which readings they leave to each writer.
+
+A writer that only appends to a series or repeats its readings takes it over, since its database may have been renamed.
+Invariant: the readings after a handover's `since`, up to the next handover's, are its successor's. Pure functions.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+from typing import Final
+
+from appliance.times.nanoseconds import DAY_NS, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.series.row import Series
+from raftberry.internal.v1.command_pb2 import Handover
+
+SETTLED_AFTER_NS: Final = 7 * DAY_NS
+"""The span of readings after which a successor keeps a series. Even a weekly writer would have returned by then."""
+
+SETTLED_AFTER_READINGS: Final = 10_000
+"""The number of readings after which it does so too. It bounds what a return has to delete."""
+
+UNKNOWN: Final = 0
+"""The mark of whoever wrote lines before feature level 19, or in an import that named no database."""
+
+
+def mark_of(writer: str) -> int:
+    return zlib.crc32(writer.encode()) or 1
+
+
+def open_handovers(handovers: Sequence[Handover], series: Series) -> list[Handover]:
+    """Return the handovers after the last settled one, the newest first."""
+    found = []
+    last_time, count = series.last_time, series.reading_count
+    for handover in reversed(handovers):
+        if _is_settled(handover, last_time, count):
+            break
+        found.append(handover)
+        last_time, count = handover.since_unix_nano, handover.reading_count
+    return found
+
+
+def share_of(handovers: Sequence[Handover], series: Series, mark: int) -> list[Span]:
+    """Return the spans of the readings that a writer has written or repeated, or that may be its own.
+
+    These are those of an unknown writer until somebody has settled, and all before a handover that it has settled.
+    """
+    spans = []
+    last_time, count = series.last_time, series.reading_count
+    is_open = True
+    for handover in reversed(handovers):
+        is_settled = _is_settled(handover, last_time, count)
+        is_open &= not is_settled
+        if mark_of(handover.writer) == mark:
+            spans.append(Span(TIME_MIN if is_settled else handover.since_unix_nano + 1, last_time))
+            if handover.HasField("repeated"):
+                spans.append(Span(handover.repeated.first_unix_nano, handover.repeated.last_unix_nano))
+        last_time, count = handover.since_unix_nano, handover.reading_count
+    first_writer = handovers[0].former
+    if first_writer == mark or (first_writer == UNKNOWN and is_open):
+        spans.append(Span(TIME_MIN, last_time))
+    return sorted(span for span in spans if span.first <= span.last)
+
+
+def _is_settled(handover: Handover, last_time: int, reading_count: int) -> bool:
+    """Return whether a successor keeps the series, if it has brought it to this last time and count."""
+    return handover.HasField("first_unix_nano") and (
+        last_time - handover.first_unix_nano > SETTLED_AFTER_NS
+        or reading_count - handover.reading_count > SETTLED_AFTER_READINGS
+    )

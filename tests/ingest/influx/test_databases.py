@@ -1,0 +1,114 @@
+"""Databases that write one series: each reads back what it wrote, and none destroys a value of another."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from appliance.errors import Quarantined
+from appliance.names.origins import FieldType, Origin
+from appliance.names.twins import twin_of
+from appliance.times.nanoseconds import DAY_NS
+from tests.ingest.line_port import THEN, LinePort
+
+
+async def write(port, database, values, status=204):
+    body = "\n".join(f"m,host=s w={value} {THEN + time}" for time, value in values.items())
+    assert (await port.write(body, f"/write?db={database}")).status_code == status
+
+
+async def read(port, database):
+    found = await port.node.readings(twin_of("s", f"db:{database}"), "m.w")
+    return {time - THEN: value for time, value in (found or await port.node.readings("s", "m.w")).items()}
+
+
+async def store_without_writer(port, values):
+    origin = Origin("m", (("host", "s"),), "w", FieldType.FLOAT)
+    await port.node.store("s", "m.w", {THEN + time: float(value) for time, value in values.items()}, origin)
+
+
+@pytest.mark.parametrize("earlier", ["", "home", "garden", "home garden", "garden home"])
+async def test_history_of_an_unknown_writer_is_never_replaced_and_stays_with_all(port, earlier):
+    history = {0: 1, 10: 2}
+    await store_without_writer(port, history)
+    sent = {"home": dict(history), "garden": dict(history)}
+    steps = [(name, {11 + number: 5 + number}) for number, name in enumerate(earlier.split())]
+    for database, values in [*steps, ("garden", {10: 99}), ("home", {20: 3}), ("garden", {30: 98})]:
+        await write(port, database, values)
+        sent[database] |= values
+    if earlier == "home garden":
+        # These are also the writes of a database that was renamed to garden, and has corrected itself.
+        sent["garden"][11] = 5
+    assert {name: await read(port, name) for name in sent} == sent
+    await write(port, "home", {0: 1.5})
+    assert await read(port, "home") == sent["home"] | {0: 1.5}
+    assert await read(port, "garden") == sent["garden"]
+
+
+async def test_the_only_writer_for_a_week_corrects_unknown_history_in_place(port):
+    await store_without_writer(port, {0: 1})
+    await write(port, "home", {1: 2, 8 * DAY_NS: 3})
+    await write(port, "home", {0: 1.5})
+    assert await port.node.readings("s", "m.w") == {THEN: 1.5, THEN + 1: 2, THEN + 8 * DAY_NS: 3}
+
+
+@pytest.mark.parametrize("first", ["roof", "balcony"])
+async def test_equal_readings_go_along_into_the_twin(port, first):
+    night = dict.fromkeys(range(100), 0)
+    await write(port, "roof", {-1: 7} | night)
+    await write(port, "balcony", dict.fromkeys(range(50), 0))
+    await write(port, "balcony", dict.fromkeys(range(50, 100), 0))
+    morning = {"roof": {100: 500}, "balcony": {100: 101}}
+    for database in sorted(morning, key=lambda name: name != first):
+        await write(port, database, morning[database])
+    assert await read(port, "balcony") == night | {100: 101}
+    assert await read(port, "roof") == {-1: 7} | night | {100: 500}
+
+
+@pytest.mark.parametrize("done_count", range(6))
+async def test_a_renamed_database_that_corrects_keeps_its_history_wherever_that_breaks_off(port, done_count):
+    await write(port, "old", {0: 1, 10: 2})
+    await write(port, "new", {20: 3})
+    port.node.write_errors.extend([None] * done_count + [Quarantined("stopped")])
+    await write(port, "new", {10: 2.5}, status=503)
+    await write(port, "new", {10: 2.5})
+    assert await read(port, "new") == {0: 1, 10: 2.5, 20: 3}
+    assert await read(port, "old") == {0: 1, 10: 2}
+
+
+async def test_a_database_that_returns_after_a_week_reads_its_history(port):
+    await write(port, "monthly", {0: 1})
+    await write(port, "daily", {1: 2, 8 * DAY_NS: 3})
+    await write(port, "monthly", {8 * DAY_NS: 4})
+    assert await read(port, "monthly") == {0: 1, 8 * DAY_NS: 4}
+
+
+@pytest.mark.parametrize("step_ns", [1, 20 * DAY_NS])
+async def test_many_databases_in_turn_each_read_what_they_wrote(port, step_ns):
+    for number in range(12):
+        values = {number * step_ns: number, number * step_ns + step_ns // 2: number}
+        await write(port, f"d{number}", values)
+        assert values.items() <= (await read(port, f"d{number}")).items()
+    assert (0 in await read(port, "d11")) is (step_ns > 1)
+
+
+@pytest.mark.parametrize("seed", range(24))
+async def test_each_database_reads_back_what_it_wrote(port, seed):
+    chance = random.Random(seed)
+    ports = [port, LinePort(port.node)]
+    history = dict.fromkeys(range(3), 0) if seed % 3 == 0 else {}
+    if history:
+        await store_without_writer(port, history)
+    sent = {name: dict(history) for name in "abc"[: 2 + seed % 2]}
+    ends = dict.fromkeys(sent, len(history))
+    for step in range(14):
+        name = chance.choice(list(sent))
+        first = chance.choice([ends[name], ends[name], max(ends.values()), chance.randrange(ends[name] + 1)])
+        times = range(first, first + chance.randint(1, 4), chance.choice([1, 1, 2]))
+        values = {time: 0 if chance.random() < 0.85 else step + 1 for time in times}
+        await write(chance.choice(ports), name, values)
+        sent[name] |= values
+        ends[name] = max(ends[name], times[-1] + 1)
+        for one, its_values in sent.items():
+            assert its_values.items() <= (await read(port, one)).items(), (step, one)
