@@ -45,7 +45,9 @@ class Losses:
         if not self._windows:
             for group in points.groups.tolist():
                 self.by_group.pop(group, None)
-            self.refuse_any(function)
+            # A last value is no total, and one resting sensor must not blank a panel of many.
+            if function != "last":
+                self.refuse_any(function)
         return points
 
     def refuse_any(self, function: str) -> None:

@@ -145,7 +145,9 @@ class SeriesQuery:
                 lost = (rolled.lost_to_last if kind is Aggregation.LAST else rolled.lost)(
                     spec.first, spec.last
                 )
-            if lost and not spec.has_steps:
+            # A resting series must not keep the others from an answer. So a last value stays empty, and so does a total
+            # for which no later start would help.
+            if lost and not spec.has_steps and kind is not Aggregation.LAST and lost.works_from > spec.first:
                 raise self._refusal(kind, lost)
             found[kind] = lost
         return found
