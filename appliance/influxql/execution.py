@@ -220,7 +220,9 @@ class Execution:
             return points
         points = self._aggregated(call, function, span, self.groups)
         losses = Losses(self.windows, self._lost_to_aggregate(call, span))
-        points = losses.whole_results(points, call.name)
+        # One resting sensor must not blank a panel with the newest values of many.
+        is_newest = call.name == "last" and not (self._plan.row_condition or self._subqueries)
+        points = losses.whole_results(points, call.name, may_be_empty=is_newest)
         self._losses.add(losses.by_group.items())
         batches = [self._in_windows(points, function, span, losses)] if len(points) else []
         return self._collected(batches, is_outermost=is_outermost)

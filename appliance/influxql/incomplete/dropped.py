@@ -63,7 +63,7 @@ def about_dropped(plan: Plan, scan: Scan) -> Iterator[str]:
                 f"the result is incomplete: readings {span} were dropped, and no roll-up stands in for some of them; "
                 "a roll-up's window counts only if it lies wholly in the range of time, or with GROUP BY time if its "
                 "middle does and none of its readings are kept"
-                + (", and for stddev only if its policy had --stddev" if _rolls_stddev(plan) else "")
+                + (", and for stddev only if it has a standard deviation" if _rolls_stddev(plan) else "")
             )
         else:
             yield (
@@ -88,7 +88,7 @@ def _about_readings(
     """Yield a warning for the plan and each subquery that computes over dropped readings without roll-ups.
 
     Plain rows show by themselves where they begin. `last` needs no old ones, unless it has windows, or its whole range
-    was dropped. `start_ns` and `computes` are those of the query around it.
+    or series was dropped. `start_ns` and `computes` are those of the query around it.
     """
     start_ns = max(start_ns, plan.statement.start_ns)
     computes = computes or any(call.name != "last" or plan.statement.window_ns for call in plan.calls)
@@ -98,7 +98,8 @@ def _about_readings(
     if scan.roll_ups and all(uses_roll_ups(plan, call) for call in reading):
         dropped_before = np.where(scan.roll_ups.is_read[own], TIME_MIN, dropped_before)
     if plan.calls and not computes:
-        dropped_before = np.where(dropped_before >= plan.statement.end_ns, dropped_before, TIME_MIN)
+        is_all_dropped = (dropped_before >= plan.statement.end_ns) | scan.are_empty[own]
+        dropped_before = np.where(is_all_dropped, dropped_before, TIME_MIN)
     if (computes or plan.calls) and (count := np.count_nonzero(dropped_before > start_ns)):
         yield (
             f"the result is incomplete: readings before {format_time(int(dropped_before.max()))} were dropped from "

@@ -27,8 +27,11 @@ class Losses:
             if lost:
                 self.by_group.setdefault(group, Lost(self._grid)).absorb(lost)
 
-    def whole_results(self, points: Points, function: str) -> Points:
-        """Return the results of an aggregate that need no lost reading. Raises UnfitStatement for a single total."""
+    def whole_results(self, points: Points, function: str, *, may_be_empty: bool) -> Points:
+        """Return the results of an aggregate that need no lost reading.
+
+        Raises UnfitStatement if a single total is missing, unless it `may_be_empty`.
+        """
         if not self.by_group:
             return points
         if function == "integral" and self._windows:
@@ -45,8 +48,7 @@ class Losses:
         if not self._windows:
             for group in points.groups.tolist():
                 self.by_group.pop(group, None)
-            # A last value is no total, and one resting sensor must not blank a panel of many.
-            if function != "last":
+            if not may_be_empty:
                 self.refuse_any(function)
         return points
 

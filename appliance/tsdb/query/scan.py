@@ -87,6 +87,7 @@ class Scan:
         self.first_times = chosen.first_times
         """No reading of a series is earlier. After a drop, the first may be later."""
         self.last_times = chosen.last_times
+        self.are_empty = chosen.reading_counts == 0
         self.dropped_before = chosen.dropped_before.copy()
         for position, view in chosen.corrected.items():
             self.dropped_before[position] = view.dropped_before

@@ -287,9 +287,10 @@ async def test_every_aggregate_of_every_reader_is_equal_empty_or_refused(node, s
         # The last hours are kept, so nothing is missing there. Nor is a single total left out without a word.
         kept_from = END - 3 * HOUR_NS
         if found and HELD_AGGREGATIONS.isdisjoint(spec.aggregations):
-            assert all(spec.has_steps and time < kept_from for *_, time in expected.keys() - values.keys()), (
-                spec
-            )
+            warned = {sensor for sensor, reason, *_ in found[1] if reason is Reason.DROPPED}
+            for sensor, kind, time in expected.keys() - values.keys():
+                is_warned_last = kind is Aggregation.LAST and sensor in warned
+                assert time < kept_from if spec.has_steps else is_warned_last, spec
     assert 0 < refused_count < len(specs) / 2
     for statement, expected in zip(statements, selected, strict=True):
         cells = await cells_by_time(node, statement)
