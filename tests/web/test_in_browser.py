@@ -280,6 +280,7 @@ def test_a_name_cannot_turn_the_direction_of_its_value(tour):
 
 def test_sensors_finds_a_series_and_renames_it(tour):
     with tour.owner_page("#/sensors?q=cellar+humidity") as page:
+        expect(page.locator("tbody td.num.wide")).to_have_text(re.compile(r"^[1-9]"))
         press(page, "Edit Cellar Humidity")
         field(page, "Name").fill("Damp")
         save(page)

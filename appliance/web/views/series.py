@@ -13,11 +13,12 @@ import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from itertools import starmap
 from typing import Any, Final
 
 import numpy as np
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from starlette.requests import Request
 
 from appliance.api.sorting import in_order
@@ -30,6 +31,7 @@ from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.series.row import Series
 from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import REST_PER_WORK, Catalogs
@@ -38,6 +40,9 @@ from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.values import SeriesRow, described, version_of
 
 PAGE_MAX: Final = 200
+
+COUNT_TIMEOUT_S: Final = 3
+"""Counting reads the store. For years of fast sensors, that is not worth the wait."""
 
 KEPT_S_MIN: Final = 5.0
 """The least time for which an order is cached, so that it holds while a reader turns the pages."""
@@ -95,11 +100,6 @@ def _ends_abandoned(state: StateMachine, name: Name) -> bool:
     return bool(abandoned) and any(one.last_time in abandoned for one in _both(state, name))
 
 
-def _reading_count(state: StateMachine, name: Name) -> int | None:
-    both = _both(state, name)
-    return sum(one.reading_count for one in both) if both else None
-
-
 def _both(state: StateMachine, name: Name) -> list[Series]:
     """Return those of a name's numeric series and text series that exist."""
     found = state.find_series(*name), state.find_series(*name, is_text=True)
@@ -111,7 +111,6 @@ COLUMNS: Final[Mapping[str, Callable[[StateMachine, Name], Any]]] = {
     "metric": lambda _, name: name[1],
     "value": _value,
     "time": _time,
-    "readings": _reading_count,
 }
 
 
@@ -175,6 +174,11 @@ class Orders:
 class ListedSeries(SeriesRow, kw_only=True):
     labels: dict[str, str]
     reading_count: int
+    """The readings that were ever written."""
+
+    stored_count: int | UnsetType = UNSET
+    """The readings that are stored, if they were asked for and counted in time."""
+
     size_bytes: int
     first_time_ms: float
 
@@ -191,7 +195,7 @@ async def list_series(request: Request) -> SeriesAnswer:
     """Answer GET /api/v1/series?q=TEXT&offset=N&limit=N&sort=COLUMN&rollups=0 with a page of series and their values.
 
     `sort` is one of COLUMNS. With `-` before it, the highest value comes first. With s=SENSOR%0AMETRIC the answer has
-    only these series, for a page that shows them already.
+    only these series, for a page that shows them already. `counts=1` adds the numbers of stored readings.
     """
     node: AnyNode = request.app.state.node
     orders: Orders = request.app.state.orders
@@ -211,7 +215,18 @@ async def list_series(request: Request) -> SeriesAnswer:
     async for row in yielding(rows):
         await row.correct(node, await _pass_abandoned(node, row))
         await row.mark_silence(node)
+    if rows and whole(request, "counts", default=0, high=1):
+        await _add_stored_counts(node, rows)
     return SeriesAnswer(total, request.app.state.node.cluster_clock.wall_ns() / MILLISECOND_NS, rows)
+
+
+async def _add_stored_counts(node: AnyNode, rows: list[ListedSeries]) -> None:
+    keys = [key_of(row.sensor, row.metric) for row in rows]
+    with suppress(TimeoutError):
+        async with asyncio.timeout(COUNT_TIMEOUT_S):
+            counts = await node.count_stored([*keys, *map(text_key, keys)])
+        for row, of_numbers, of_text in zip(rows, counts, counts[len(rows) :], strict=False):
+            row.stored_count = of_numbers + of_text
 
 
 async def _pass_abandoned(node: AnyNode, row: ListedSeries) -> int | None:

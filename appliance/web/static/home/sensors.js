@@ -1,4 +1,4 @@
-// Every series with its newest value: searched, sorted by any column, each row the way to its chart.
+// Every series with its newest value: searched, sorted, each row the way to its chart.
 
 import { get } from "../call.js";
 import * as format from "../format.js";
@@ -22,6 +22,7 @@ import { RowWarning, EditButton, Newest, useRow } from "./rows.js";
 
 const PAGE = 50;
 const REFRESH_MS = 5000;
+const RECOUNT_MS = 60_000;
 
 /** `sort` is the order at the first press: the node's name of the column, with "-" for the highest on top. */
 const COLUMNS = [
@@ -30,10 +31,16 @@ const COLUMNS = [
   { title: "24 hours", look: "curve-cell" },
   { title: "Last value", sort: "-value", look: "num" },
   { title: "Time", sort: "time", look: "num" },
-  { title: "Readings written", sort: "-readings", look: "num wide" },
+  { title: "Readings", look: "num wide" },
 ];
 
 const reversed = (/** @type {string} */ sort) => (sort.startsWith("-") ? sort.slice(1) : `-${sort}`);
+
+/** Return the order of an address. A bookmark may name one that no column has. @param {URLSearchParams} parameters */
+function sortIn(parameters) {
+  const asked = parameters.get("sort") ?? "";
+  return COLUMNS.some(({ sort }) => sort && [sort, reversed(sort)].includes(asked)) ? asked : "sensor";
+}
 
 /** @param {Parameters<typeof get>[1]} parameters */
 async function readRows(parameters) {
@@ -59,6 +66,20 @@ async function readList(query, shown) {
   return { ...shown, rows: shown.rows.map((row) => fresh.get(keyOf(row)) ?? row) };
 }
 
+/**
+ * Return the stored readings of a list's rows by their keys. Counting reads the store, so the list does not wait for it.
+ * @param {ListedRow[]} shown
+ */
+async function readCounts(shown) {
+  /** @type {Map<string, number | undefined>} */
+  const counts = new Map();
+  for (const keys = shown.map(keyOf); keys.length;) {
+    const { rows } = await readRows({ s: keys.splice(0, firstOf(keys).length), counts: 1 });
+    for (const row of rows) counts.set(keyOf(row), row.stored_count);
+  }
+  return counts;
+}
+
 /** @param {List} list */
 function summary({ query: { q, offset }, total, rows }) {
   if (total)
@@ -70,7 +91,7 @@ function summary({ query: { q, offset }, total, rows }) {
 export default function SensorsPage({ parameters }) {
   const [query, setQuery] = useState({
     q: parameters.get("q") ?? "",
-    sort: parameters.get("sort") ?? "sensor",
+    sort: sortIn(parameters),
     rollups: parameters.has("rollups"),
     offset: offsetsIn(parameters)[0],
     edit_count: 0,
@@ -79,6 +100,8 @@ export default function SensorsPage({ parameters }) {
   /** @type {() => Promise<List>} */
   const ask = () => readList(query, list);
   const { answer: list, error } = useAnswer(ask, [query], { every_ms: REFRESH_MS });
+  const shown = list?.rows ?? [];
+  const { answer: counts } = useAnswer(() => readCounts(shown), shown.map(keyOf), { every_ms: RECOUNT_MS });
   useAddress("sensors", {
     q,
     sort: sort !== "sensor" && sort,
@@ -93,7 +116,10 @@ export default function SensorsPage({ parameters }) {
   }
   const heads = COLUMNS.map((column) => html`<${ColumnHead} column=${column} sort=${sort} onChange=${change} />`);
   const editHead = html`<th scope="col" class="edit-cell"><span class="sr">Edit</span></th>`;
-  const rows = list?.rows.map((row) => html`<${SensorRow} key=${keyOf(row)} row=${row} onEdit=${() => edit(row)} />`);
+  const rows = shown.map(
+    (row) =>
+      html`<${SensorRow} key=${keyOf(row)} row=${row} count=${counts?.get(keyOf(row))} onEdit=${() => edit(row)} />`,
+  );
   const next = list && offset + PAGE < list.total ? offset + PAGE : null;
   return html`<h1>Sensors</h1>
     <${SearchBar}>
@@ -126,8 +152,8 @@ function ColumnHead({ column, sort, onChange }) {
   </th>`;
 }
 
-/** @param {{ row: ListedRow, onEdit: () => unknown }} props */
-function SensorRow({ row, onEdit }) {
+/** @param {{ row: ListedRow, count?: number, onEdit: () => unknown }} props */
+function SensorRow({ row, count, onEdit }) {
   const { curve, warning, attributes } = useRow(row);
   const time = row.time_ms === undefined ? format.MISSING : format.ago(row.time_ms, row.now_ms);
   return html`<tr ...${attributes}>
@@ -140,7 +166,7 @@ function SensorRow({ row, onEdit }) {
     <td class="curve-cell"><${Curve} row=${row} curve=${curve} /></td>
     <td class="num"><${Newest} row=${row} /></td>
     <td class="num muted">${warning ? html`<${RowWarning} warning=${warning} />` : time}</td>
-    <td class="num wide">${format.count(row.reading_count)}</td>
+    <td class="num wide">${format.count(count)}</td>
     ${isOwner() && html`<td class="edit-cell"><${EditButton} label=${row.title} onPress=${onEdit} /></td>`}
   </tr>`;
 }
