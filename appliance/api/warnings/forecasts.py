@@ -204,9 +204,8 @@ def _describe_longest(losses: Sequence[tuple[str, int]]) -> str:
 
 
 def _spell_span(span_ns: int) -> str:
-    if span_ns >= DAY_NS:
-        return counted(span_ns // DAY_NS, "day", "days")
-    return counted(span_ns // HOUR_NS, "hour", "hours") if span_ns >= HOUR_NS else "under an hour"
+    unit_ns = DAY_NS if span_ns >= DAY_NS else HOUR_NS
+    return spell_duration(span_ns - span_ns % unit_ns) if span_ns >= HOUR_NS else "under an hour"
 
 
 def step_of(roll_up: policy_pb2.RollUp) -> str:
