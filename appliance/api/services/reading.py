@@ -347,13 +347,15 @@ class ReadingService(Service):
 
     async def _check_roll_ups_can_go(self, spellings: list[Names], context: Context) -> None:
         """Raise Overloaded if a delete would leave roll-ups behind, as it does below features.V0_9."""
-        if self._node.state.feature_level < features.V0_9:
-            await read_barrier(self._node, context)
-        for sensor, metric in spellings if self._node.state.feature_level < features.V0_9 else ():
+        if self._node.state.feature_level >= features.V0_9:
+            return
+        # This node may only lag behind the raise.
+        await read_barrier(self._node, context)
+        for sensor, metric in spellings:
+            found = await whole_series_to_delete(self._node, sensor, metric)
             is_matched = matcher(metric)
-            if not all(
-                is_matched(info.metric) for info in await whole_series_to_delete(self._node, sensor, metric)
-            ):
+            leaves_roll_ups = not all(is_matched(info.metric) for info in found)
+            if leaves_roll_ups and self._node.state.feature_level < features.V0_9:
                 raise Overloaded(
                     f"deleting a series with its roll-ups needs feature level {features.V0_9}, which the cluster has "
                     "not reached: nothing was deleted; try again when every member, replicas too, is upgraded and "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from functools import partial
@@ -10,10 +11,11 @@ from unittest.mock import patch
 import pytest
 from grpc import StatusCode, aio
 
-from appliance import errors, limits
+from appliance import errors, features, limits
 from appliance.api import calls
 from appliance.rpc.call import Call
 from appliance.rpc.methods import (
+    DELETE_SERIES,
     GET_LATEST,
     LIST_SERIES,
     QUERY,
@@ -23,8 +25,8 @@ from appliance.rpc.methods import (
     Method,
 )
 from raftberry.v1 import reading_pb2
-from tests.api.harness import Api, reason_of
-from tests.memory_node import until
+from tests.api.harness import Api, reason_of, serving
+from tests.memory_node import memory_node, until
 
 READINGS = reading_pb2.Readings(sensor="greenhouse", metric="temperature", time_unix_nano=[1], value=[21.5])
 
@@ -223,3 +225,26 @@ async def test_a_watch_after_a_future_index_says_where_the_log_ends(api: Api) ->
     last = str(api.node.state.position.index)
     assert error.code() is StatusCode.OUT_OF_RANGE
     assert reason_of(error) == ("INDEX_NOT_REACHED", {"outcome": "NOT_APPLIED", "last_index": last})
+
+
+async def test_a_delete_that_would_leave_roll_ups_is_refused_until_every_node_takes_them() -> None:
+    written = [
+        reading_pb2.Readings(sensor="pool", metric=metric, time_unix_nano=[0], value=[1])
+        for metric in ("t", "t@1h.max", "u")
+    ]
+    async with memory_node(level=features.OLDEST) as node, serving(node) as api:
+        await api.call(WRITE, readings=written)
+        refusal = await api.refusal(DELETE_SERIES, sensor="pool", metric="t")
+        assert "needs feature level 19" in refusal.details()
+        assert node.state.series_count == 3
+        assert (await api.call(DELETE_SERIES, sensor="pool", metric="u")).series_count == 1
+        assert (await api.call(DELETE_SERIES, sensor="pool", metric="t*")).series_count == 2
+
+
+async def test_a_count_that_takes_too_long_is_left_out_and_the_series_is_listed(api: Api) -> None:
+    await api.call(WRITE, readings=[READINGS])
+    (counted,) = await api.call(LIST_SERIES, count_stored=True)
+    assert [info.stored_count for info in counted.series] == [1]
+    with patch.object(api.node, "count_stored", lambda _: asyncio.Event().wait()):
+        (late,) = await api.call(LIST_SERIES, count_stored=True, count_within_nano=20_000_000)
+    assert [(info.metric, info.HasField("stored_count")) for info in late.series] == [("temperature", False)]

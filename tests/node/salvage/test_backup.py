@@ -29,7 +29,7 @@ from appliance.storage.lmdb_files import parse_meta
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.ring_file import STRIDE_BYTES
 from appliance.storage.store import TABLE_BYTES
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from raftberry.internal.v1.forwarding_pb2 import PositionChange
@@ -317,3 +317,20 @@ def test_a_damaged_store_is_salvaged_to_a_stick_without_symbolic_links(
     zero(data / STORE, pages_of(data, "blocks")[0])
     monkeypatch.setattr(os, "symlink", Mock(side_effect=OSError(errno.EPERM, "as on FAT and exFAT")))
     assert check(original, data)[0]
+
+
+def test_a_resting_series_outlasts_the_rewrite_of_a_damaged_store(tmp_path: Path) -> None:
+    house = House(tmp_path / "data")
+    house.write({"meter": 2, "cellar": 2_100})
+    house.commit(write_readings([columns([0], [2.0], "meter", "m@1h.max")]))
+    house.commit(drop_readings([("meter", "m", START_NS + DAY_NS)]))
+    house.checkpoint()
+    house.trim()
+    house.directory.close()
+    zero(house.path / STORE, pages_of(house.path, "blocks")[0])
+    salvaged = salvage(house.path)
+    assert salvaged.losses.series, "nothing was damaged"
+    before, after = (state.find_series("meter", "m") for state in (house.state, salvaged.state))
+    assert after is not None
+    assert after.is_resting
+    assert (after.dropped_before, after.last_value) == (START_NS + DAY_NS, before and before.last_value)
