@@ -10,6 +10,7 @@ from appliance.replication.membership import divergence
 from appliance.replication.retention.eviction import Eviction
 from appliance.replication.retention.keeper import RetentionKeeper
 from appliance.state.corrections import CorrectionTable
+from appliance.state.retention.resting import RestingSeries
 from tests.simulation.bugs import Bug, Search
 from tests.simulation.keeping import scripts
 from tests.simulation.mutation import Patch, mutate
@@ -59,7 +60,13 @@ def corrections_rest_after_a_restart(patch: Patch) -> None:
     mutate(patch, CorrectionTable, "load", "Corrections.of(self.by_id.values())", "Corrections.of(())")
 
 
+def emptied_series_vanishes(patch: Patch) -> None:
+    """Delete a series with its last reading, although it has roll-ups."""
+    patch.setattr(RestingSeries, "remember", lambda *_: None)
+
+
 BUGS: Final = (
+    Bug(emptied_series_vanishes, scripts.a_series_rests_while_a_follower_is_down, "series_lost"),
     Bug(
         deleted_correction_returns, scripts.a_single_node_restarts_after_corrections_and_deletes, "correction"
     ),

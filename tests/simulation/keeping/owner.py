@@ -47,6 +47,10 @@ SERIES: Final[tuple[Series, ...]] = (
     ("cellar", "humidity", float),
     ("roof", "rain", int),
 )
+RETIRED: Final[Series] = ("pond", "temperature", float)
+"""A sensor that sent only in the first days, so that a policy with roll-ups lets it rest."""
+
+RETIRED_DAYS: Final = 10
 PATTERNS: Final = (("*", "*"), ("cellar", "*"), ("cellar", "temperature"), ("roof", "*"), ("*", "*e"))
 KEEP_DAYS: Final = (250, 330, 380, 730, 730)
 ROLL_UP_WIDTHS_NS: Final = (7 * DAY_NS, 30 * DAY_NS)
@@ -85,10 +89,9 @@ class Owner(Client):
         self._last_write: Reading | None = None
         self._correction_count = 0
 
-    def import_history(self, series: Series, per_day: int) -> None:
-        step_ns = DAY_NS // per_day
-        now_ns = self._schedule.true_ns()
-        times = range(now_ns - HISTORY_DAYS * DAY_NS, now_ns, step_ns)
+    def import_history(self, series: Series, per_day: int, days: int = HISTORY_DAYS) -> None:
+        begin_ns = self._schedule.true_ns() - HISTORY_DAYS * DAY_NS
+        times = range(begin_ns, begin_ns + days * DAY_NS, DAY_NS // per_day)
         for start in range(0, len(times), 200):
             self.ask(Store([self.reading(series, time_ns) for time_ns in times[start : start + 200]]))
 

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from appliance.names.policies import Policy
+from appliance.names.policies import Policy, RollUp
 from appliance.replication.options import DROP_OLDEST, REFUSE
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from tests.simulation.keeping.disks import FREE_BYTES_MIN
 from tests.simulation.keeping.old_image import OldImage
-from tests.simulation.keeping.owner import DIARY
+from tests.simulation.keeping.owner import DIARY, RETIRED
 from tests.simulation.keeping.requests import AddCorrection, DeleteCorrection, DeleteSpan, SetPolicy, Store
 from tests.simulation.keeping.world import KeepingWorld
 from tests.simulation.schedule import SECOND_NS
@@ -93,6 +93,17 @@ def a_single_node_restarts_after_corrections_and_deletes() -> None:
             world.checkpoint()
         machine.crash()
         finish(world)
+
+
+def a_series_rests_while_a_follower_is_down() -> None:
+    with house(3) as world:
+        follower = follower_of(world)
+        follower.crash()
+        world.owner.ask(SetPolicy(Policy(*RETIRED[:2], 365 * DAY_NS, (RollUp(7 * DAY_NS, 0),))))
+        world.run_until(lambda: world.counts["absent_by_policy"] > 0)
+        world.restart(follower)
+        finish(world)
+        assert world.counts["checked_resting"], "no series rests"
 
 
 def the_only_voter_starts_from_an_old_image() -> None:

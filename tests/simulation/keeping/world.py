@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from appliance import features
-from appliance.limits import GIB, KIB
+from appliance.limits import GIB, KIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import Verdict
 from appliance.replication.options import DROP_OLDEST, REFUSE
 from appliance.state import Applied
@@ -31,7 +31,7 @@ from tests.simulation.keeping.forgetful_majority import ForgetfulMajority
 from tests.simulation.keeping.ledger import Ledger
 from tests.simulation.keeping.meters import Meters
 from tests.simulation.keeping.old_image import OldImage
-from tests.simulation.keeping.owner import DIARY, SERIES, WEIGHTS, Owner
+from tests.simulation.keeping.owner import DIARY, RETIRED, RETIRED_DAYS, SERIES, WEIGHTS, Owner
 from tests.simulation.keeping.requests import Request
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
@@ -82,6 +82,8 @@ class KeepingWorld(World):
         mode = plan.mode | Mode.BROKER if has_broker else plan.mode
         fixed = replace(plan, size=size, mode=mode, has_real_limits=False, is_tiny=False)
         super().__init__(fixed, trace, reference=Order())
+        # A slice with two entries of the imported diary would never fit the simulator's small lanes.
+        self.network.lane_bytes_max = PEER_IN_FLIGHT_BYTES_MAX
         self.set_options(when_full=rng.choice((DROP_OLDEST, DROP_OLDEST, REFUSE)))
         self.replica = self.machines[1] if size == 2 else None
         voters = [machine for machine in self.machines if machine is not self.replica]
@@ -197,6 +199,7 @@ class KeepingWorld(World):
             )
         for series in SERIES:
             self.owner.import_history(series, per_day=4 if series is DIARY else 1)
+        self.owner.import_history(RETIRED, per_day=1, days=RETIRED_DAYS)
         self._rest(HEAL_NS_MAX)
         self.checkpoint()
         if self.home is not None:
