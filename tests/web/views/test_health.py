@@ -42,7 +42,9 @@ async def test_a_node_that_stands_by_refuses_a_view_in_place_of_an_empty_one(vie
     assert "checksum of entry 7" in answer.text
 
 
-async def test_a_node_without_quorum_answers_influxql_from_its_own_copy(node, http) -> None:
+async def test_a_node_without_quorum_answers_influxql_only_with_a_local_read(node, http) -> None:
     await node.store("cellar", "level", {1: 7.5})
+    address = "/query?q=SELECT+value+FROM+level"
     with node.without_majority():
-        assert "7.5" in (await http.get("/query?q=SELECT+value+FROM+level")).text
+        assert (await http.get(address)).status_code == 503
+        assert "7.5" in (await http.get(f"{address}&consistency=local")).text
