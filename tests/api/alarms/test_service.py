@@ -5,10 +5,11 @@ import time
 
 import pytest
 
-from appliance import limits
+from appliance import features, limits
 from appliance.api.alarms import service
-from appliance.rpc.methods import PREVIEW_ALARM, SET_ALARM, TEST_ALARM_TARGET
-from tests.api.harness import Api
+from appliance.rpc.methods import MUTE_ALARM, PREVIEW_ALARM, SET_ALARM, TEST_ALARM_TARGET
+from tests.api.harness import Api, reason_of, serving
+from tests.memory_node import memory_node
 
 WARM = {"name": "warm", "sensor": "*", "metric": "t", "above": -10}
 
@@ -48,3 +49,31 @@ async def test_a_test_at_a_slow_receiver_says_that_the_message_may_still_arrive(
     monkeypatch.setattr(api.node, "test_alarm_target", lambda _: asyncio.Event().wait())
     answer = await api.call(TEST_ALARM_TARGET, target="phone")
     assert (answer.sent, answer.reason.endswith("the message may still arrive")) == (False, True)
+
+
+@pytest.mark.parametrize("level", [features.OLDEST, features.LEVEL])
+async def test_a_form_sets_edits_and_renames_an_alarm_unless_it_is_stale(level) -> None:
+    async with memory_node(level=level) as node, serving(node) as api:
+        first = (await api.call(SET_ALARM, alarm=WARM, if_new=True)).alarm
+        assert not (await api.call(SET_ALARM, alarm=WARM, if_new=True)).changed
+        edited = (await api.call(SET_ALARM, alarm=WARM | {"above": -8}, replaces=first)).alarm
+        for stale in ({"if_new": True}, {"replaces": first}):
+            error = await api.refusal(SET_ALARM, alarm=WARM | {"above": 0}, **stale)
+            assert reason_of(error)[0] == "CONDITION_FAILED"
+        for is_first_try in (True, False):
+            renamed = await api.call(SET_ALARM, alarm=WARM | {"name": "thaw"}, replaces=edited)
+            assert renamed.changed == is_first_try
+        assert list(node.state.alarms.rules) == ["thaw"]
+
+
+@pytest.mark.parametrize("mute", [{}, {"for_nano": 10**12}])
+async def test_a_muted_alarm_is_edited_but_not_renamed_until_all_nodes_are_upgraded(mute) -> None:
+    async with memory_node(level=features.OLDEST) as node, serving(node) as api:
+        await node.store("freezer", "t", {node.wall_ns(): 1.0})
+        first = (await api.call(SET_ALARM, alarm=WARM)).alarm
+        await node.wait(10**9)
+        await api.call(MUTE_ALARM, name="warm", **mute)
+        edited = (await api.call(SET_ALARM, alarm=WARM | {"above": -8}, replaces=first)).alarm
+        error = await api.refusal(SET_ALARM, alarm=WARM | {"name": "thaw"}, replaces=edited)
+        assert "unmute it" in error.details()
+        assert list(node.state.alarms.rules) == ["warm"]
