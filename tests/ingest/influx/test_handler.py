@@ -80,9 +80,25 @@ async def test_without_encryption_a_token_may_write_readings_and_nothing_else(po
 
 
 async def test_the_log_quotes_no_line_that_does_not_parse(port, caplog):
-    assert (await port.write(b"password: hush")).status_code == 400
+    assert (await port.write(b"wifi: hush")).status_code == 400
     assert "a line does not parse" in caplog.text
     assert "hush" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("line", "quoted"),
+    [
+        ("bypass,sensor=keyboard value=1,5", "bypass,sensor=keyboard value=1,5"),
+        ("user=me&Password=hush", "user=me&Password…"),
+        ('{"apiKey": "hush"}', '{"apiKey":…'),
+        ("mqtt_passwd hush", "mqtt_passwd…"),
+        ("Authorization: Basic hush", "Authorization:…"),
+    ],
+)
+async def test_arrivals_quote_a_line_that_does_not_parse_up_to_a_secret(port, line, quoted):
+    assert (await port.write(line)).status_code == 400
+    (refusal,) = port.node.arrivals.report().refusals
+    assert refusal.detail.endswith(f"It reads “{quoted}”")
 
 
 def test_input_that_was_left_out_is_logged_once_an_hour(caplog: pytest.LogCaptureFixture) -> None:
