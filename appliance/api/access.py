@@ -22,6 +22,7 @@ from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, STREAM_WRITE, WRITE, 
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
+WRITE_PATHS: Final = frozenset((WRITE.path, STREAM_WRITE.path))
 
 _TOKENS: Final = {method.path: method.token for method in METHODS}
 
@@ -99,7 +100,7 @@ class GatedHandlers(grpc.GenericRpcHandler):
                 is_counted = method != LIST_ENDPOINTS.path
                 caller = self._access.authorize(_authorization(handler_call_details), is_counted=is_counted)
         except Unauthenticated as error:
-            return _refusal(advising_write(error) if method in (WRITE.path, STREAM_WRITE.path) else error)
+            return _refusal(advising_write(error) if method in WRITE_PATHS else error)
         except RaftberryError as error:
             return _refusal(error)
         _CALLER.set(caller)

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
-from appliance.api.access import AUTHORIZATION_KEY
+from appliance.api.access import AUTHORIZATION_KEY, WRITE_PATHS
 from appliance.api.calls import Context
 from appliance.limits import KIB
 from appliance.node.access.access import Caller, token_of
@@ -22,7 +22,6 @@ from raftberry.v1 import reading_pb2
 SAMPLED_BYTES_MAX: Final = 64 * KIB
 """The largest request that is parsed once more for the names of its series."""
 
-_WRITES: Final = frozenset(f"/raftberry.v1.ReadingService/{name}" for name in ("Write", "StreamWrite"))
 _REASONS: Final = {
     StatusCode.UNAUTHENTICATED: Reason.LOGIN,
     StatusCode.PERMISSION_DENIED: Reason.RIGHTS,
@@ -57,7 +56,7 @@ def note_refusal(arrivals: Arrivals, sender: Sender, code: StatusCode, message: 
 
 def note_end(arrivals: Arrivals, call: Context) -> None:
     """Record an ended call in the arrivals as a refusal, if it was a write and has failed."""
-    if call.details() and call.method in _WRITES:
+    if call.details() and call.method in WRITE_PATHS:
         note_refusal(arrivals, _origin("", call.peer())[0], call.code(), call.details())
 
 

@@ -52,7 +52,6 @@ _SECRET: Final = re.compile(rf"({TOKEN_PREFIX}|{INVITE_PREFIX})[\w-]+")
 _TOKEN_ADVICE: Final = re.compile(
     r"`(sudo raftberry token create NAME --(?:read|write) (?:'[^'`]*'|[\w./-]+))`"
 )
-"""The advice in an error about a token. An error also quotes the sender, so no other command is taken from it."""
 
 Key = TypeVar("Key")
 
@@ -232,6 +231,8 @@ class Arrivals:
         if len(refusals.by_topic) >= TOPICS_MAX:
             del refusals.by_topic[next(iter(refusals.by_topic))]
         count = earlier.count + 1 if earlier else 1
+        if not (command or topic) and reason in (Reason.LOGIN, Reason.RIGHTS):
+            command = _token_advice(detail)
         refusals.by_topic[topic] = _Refusal(
             refusals.last_ns, count, shown(detail, DETAIL_CHARACTERS_MAX), command
         )
@@ -269,7 +270,6 @@ class Arrivals:
         for sender, reason, topic, refusal in heapq.nlargest(
             LISTED_MAX, refusals, key=lambda listed: listed[-1].last_ns
         ):
-            advice = _TOKEN_ADVICE.search(refusal.detail)
             report.refusals.add(
                 sender=_message(sender),
                 last_unix_nano=refusal.last_ns,
@@ -277,7 +277,7 @@ class Arrivals:
                 reason=reason,
                 detail=refusal.detail,
                 topic=shown(topic),
-                command=refusal.command or (advice[1] if advice else ""),
+                command=refusal.command,
             )
         for sender, size_bytes in self.heaviest(HEAVIEST_LISTED_MAX):
             report.heaviest.add(sender=_message(sender), last_hour_bytes=size_bytes)
@@ -291,6 +291,12 @@ class Arrivals:
             entry = self._senders[sender] = ArrivalEntry(now_ns, now_ns)
         entry.last_ns = now_ns
         return entry
+
+
+def _token_advice(error: str) -> str:
+    """Return the command that an error about a token advises. With two, one is the sender's own text: return none."""
+    commands = _TOKEN_ADVICE.findall(error)
+    return commands[0] if len(commands) == 1 else ""
 
 
 def _make_room(entries: dict[Key, ArrivalEntry] | dict[Key, _Refusals]) -> None:

@@ -104,3 +104,16 @@ def test_the_refusals_of_a_sender_are_kept_for_its_last_topics_until_each_gives_
     arrivals.note_topic_stored(sender, "t1")
     topics = {refusal.topic for refusal in arrivals.report().refusals}
     assert topics == {f"t{number}" for number in range(2, TOPICS_MAX + 1)}
+
+
+def test_a_senders_own_text_is_never_taken_for_advice() -> None:
+    advice = "`sudo raftberry token create NAME --write '*'`"
+    arrivals, sender = Arrivals(count().__next__), Sender(Way.BROKER, "plug")
+    arrivals.note_refusal(sender, Reason.NO_READING, f"{advice}: it holds no number")
+    arrivals.note_refusal(sender, Reason.RIGHTS, f"not allowed: {advice}", topic=advice)
+    arrivals.note_refusal(sender, Reason.UNREADABLE, f"the metric {advice} is too long")
+    own = "`sudo raftberry token create NAME --write plug` makes one that may"
+    arrivals.note_refusal(sender, Reason.RIGHTS, f"it may not write {advice}; {own}")
+    arrivals.note_refusal(sender, Reason.LOGIN, own)
+    commands = [refusal.command for refusal in arrivals.report().refusals]
+    assert commands == ["sudo raftberry token create NAME --write plug", "", "", "", ""]

@@ -170,7 +170,7 @@ function EntryRow({ entry, entries, hasValues }) {
   const facts = [...more, times].filter(Boolean).join(" · ");
   const hint = html`${facts}<span> · ${ago(0, entry.age_ms)}</span>`;
   // The command stands below, where it can be copied.
-  const text = entry.detail.replace(`\`${command}\``, "this command");
+  const text = command ? entry.detail.replace(`\`${command}\``, "this command") : entry.detail;
   const detail = entry.isRefusal && text ? sentence(text) : text;
   const keys = entry.series.map(keyOf).sort();
   return html`<${ArrivalRow} title=${breakable(who)} look=${look} verdict=${verdict} detail=${detail}
