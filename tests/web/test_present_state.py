@@ -158,8 +158,9 @@ def test_a_guide_waits_for_its_own_program_on_a_node_without_tokens(tour, page):
 
 def test_a_line_that_does_not_parse_is_shown_with_its_text(tour, page):
     go(page, "#/connect")
-    assert write(tour, "level,sensor=tank value=`sudo raftberry recover`") == 400
-    expect(row(page, "Unreadable")).to_contain_text("level,sensor=tank value=`sudo raftberry recover`")
+    line = "level,sensor=tank value=`sudo raftberry recover` ``"
+    assert write(tour, line) == 400
+    expect(row(page, "Unreadable")).to_contain_text(line)
     expect(row(page, "Unreadable").locator("code")).to_have_count(0)
 
 
@@ -364,7 +365,7 @@ def test_keeping_readings_sets_and_removes_any_roll_up(tour, page):
     field(page, "Keep them").first.select_option(label="for 1 year")
     minutes = ("300000000000", "", f"{365 * DAY_S}000000000")
     save(minutes, ("0", "1d", "0"), zone="Europe/Rome")
-    expect(part(page, "Keeping readings")).to_contain_text("averages of 1d")
+    expect(part(page, "Keeping readings")).to_contain_text("averages of 1 day")
     press(page, "Change All readings")
     press(page, "Remove the averages of 1 day")
     save(minutes, zone="")
@@ -412,3 +413,81 @@ def test_cluster_counts_a_failing_receiver_as_a_problem(page):
     page.route("**/GetAutoForward", lambda request: request.fulfill(json={"receivers": receivers}))
     go(page, "#/cluster")
     expect(page.get_by_role("status", name="Problems")).to_contain_text("Forwarding to centre fails.")
+
+
+@pytest.fixture
+def axis_labels(page):
+    """A function that returns the texts which the plots have drawn at their value axes, by the plots' canvases."""
+    page.evaluate("""() => {
+      const { prototype } = CanvasRenderingContext2D;
+      const { fillText, clearRect } = prototype;
+      window.restoreCanvas = () => void Object.assign(prototype, { fillText, clearRect });
+      prototype.clearRect = function (...area) {
+        this.canvas.labels = [];
+        clearRect.apply(this, area);
+      };
+      prototype.fillText = function (text, ...place) {
+        if (text && this.textAlign === "right") this.canvas.labels?.push(text);
+        fillText.call(this, text, ...place);
+      };
+    }""")
+
+    def labels(count: int) -> list[list[str]]:
+        found = page.locator(".plot canvas").evaluate_all("(all) => all.map((one) => one.labels ?? [])")
+        return found if len(found) == count and all(found) else []
+
+    yield lambda count: wait_for("the axes", lambda: labels(count))
+    page.evaluate("restoreCanvas()")
+
+
+@pytest.fixture
+def live(page):
+    """The page's record of the nodes, whose methods a test may shadow."""
+    handle = page.evaluate_handle(
+        """async () => (await import(new URL("live.js", document.scripts[0].src))).live"""
+    )
+    yield handle
+    handle.evaluate("(live) => { for (const name of ['paceAt', 'statusOf', 'isSilent']) delete live[name]; }")
+
+
+def are_distinct(labels: list[str]) -> bool:
+    return len(set(labels)) == len(labels) > 1
+
+
+def test_the_axes_of_a_quiet_cluster_have_distinct_labels(page, live, axis_labels):
+    live.evaluate(
+        "(live) => { live.paceAt = () => ({ readings_per_second: 0.2, commit_latency_us_median: 30 }); }"
+    )
+    go(page, "#/cluster")
+    axes = axis_labels(2)
+    assert all(map(are_distinct, axes)), axes
+
+
+@pytest.mark.parametrize("metric", ["temperature_celsius", "energy_kwh_total"])
+@pytest.mark.parametrize("rise", [0, 0.0004])
+def test_the_axis_of_a_chart_near_zero_has_distinct_labels(tour, page, axis_labels, metric, rise):
+    sensor = f"faint-{rise}"
+    write_ago(tour, sensor, metric, {2 * HOUR_S: 0.0, HOUR_S: float(rise)})
+    go(page, route(f"{sensor}\n{metric}", span=DAY_S * 1_000))
+    (axis,) = axis_labels(1)
+    assert are_distinct(axis), axis
+
+
+def test_a_node_that_has_just_returned_is_not_offered_for_removal(page, live):
+    # The page's node goes on counting the other as unreachable.
+    live.evaluate("""(live) => {
+      const { statusOf, isSilent } = Object.getPrototypeOf(live);
+      live.statusOf = (name) => {
+        const own = statusOf.call(live, live.own);
+        if (name === "away") return { ...own, name, role: "follower" };
+        const member_states = [...own.member_states, { name: "away", state: "unreachable" }];
+        return { ...own, member_states, peers: [...own.peers, { name: "away", voter: true }] };
+      };
+      live.isSilent = (name) => (name === "away" ? !window.hasReturned : isSilent.call(live, name));
+    }""")
+    go(page, "#/cluster")
+    remove = page.get_by_role("button", name="Remove away")
+    expect(remove).to_be_visible()
+    page.evaluate("window.hasReturned = true")
+    expect(remove).to_have_count(0)
+    expect(page.locator(".node.away")).to_contain_text("unreachable")

@@ -78,13 +78,15 @@ def keeping(tour: Tour) -> None:
         press(page, "Continue")
         expect(page.get_by_role("dialog")).to_contain_text("Rules take stored names")
         press(page, "Set it anyway")
-        expect(part(page, "Keeping readings")).to_contain_text("Kept for 30 days; averages of 1 h for ever")
+        expect(part(page, "Keeping readings")).to_contain_text(
+            "Kept for 30 days; averages of 1 hour for ever"
+        )
         page.get_by_role("button", name="Change <script>*/*").tap()
         page.get_by_label("Keep readings").select_option(label="for 90 days")
         press(page, "Continue")
         press(page, "Set it anyway")
         expect(part(page, "Keeping readings")).to_contain_text(
-            "Kept for 90 days; averages of 1 h for ever; with RMS"
+            "Kept for 90 days; averages of 1 hour for ever; with RMS"
         )
         page.get_by_role("button", name="Remove <script>*/*").tap()
         press(page, "Remove the rule")

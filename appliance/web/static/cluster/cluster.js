@@ -36,13 +36,13 @@ const GRAPHS = [
     title: "Readings per second",
     label: "Readings per second of each node, the last five minutes",
     read: (pace) => pace.readings_per_second,
-    tick: (value) => (value < 10 && !Number.isInteger(value) ? format.value(value, 2) : format.compact(value)),
+    tick: (value) => (value < 100 ? format.value(value) : format.compact(value)),
   },
   {
     title: "Commit latency (fsync of the journal, median)",
     label: "Commit latency of each node, the last five minutes",
     read: (pace) => pace.commit_latency_us_median / 1000 || null,
-    tick: (value) => `${value.toFixed(value < 10 ? 1 : 0)} ms`,
+    tick: (value) => `${format.value(value)} ms`,
   },
 ];
 

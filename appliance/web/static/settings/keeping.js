@@ -6,7 +6,7 @@ import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { RollUpFields, rollUpsOf, rollUpValues } from "./roll-ups.js";
+import { RollUpFields, rollUpsOf, rollUpValues, windowText } from "./roll-ups.js";
 import { ChangeButton, Item, Items, section } from "./section.js";
 import { Space } from "./space.js";
 
@@ -45,7 +45,7 @@ const choicesWith = (stored) =>
     .sort((one, other) => Number(one) - Number(other))
     .map((nano) => [nano, kept(nano)]);
 
-const averagesOf = (/** @type {Proto.RollUp} */ rollUp) => `averages of ${rollUp.step || span(rollUp.width_nano)}`;
+const averagesOf = (/** @type {Proto.RollUp} */ rollUp) => `averages of ${windowText(rollUp)}`;
 
 /** @param {Proto.Policy} policy */
 function describe({ keep_nano, roll_ups, stddev }) {
