@@ -19,7 +19,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
-from appliance.api.calls import Service, log
+from appliance.api.calls import Context, Service, log
 from appliance.api.change_log import logged_handlers
 from appliance.api.connections import CONNECTIONS_MAX, IDLE_MS, ConnectionWatch
 from appliance.api.open_streams import OpenStreams
@@ -65,8 +65,7 @@ UNIX_PREFIX: Final = "unix:"
 SOCKET_MODE: Final = 0o660
 
 GATED_SERVICES: Final = (reading.ReadingService, key_value.KeyValueService)
-"""The services whose health is SERVING only if a commit or a ReadIndex round succeeded within two election
-timeouts."""
+"""The services whose health is SERVING only while the node has a majority."""
 
 _OPTIONS: Final = (
     # Without this option, a second process could silently bind the same port and take half of the
@@ -154,7 +153,7 @@ class ClientServer:
         self._streams = OpenStreams()
         self._address = address
         self._credentials = credentials
-        self._health = health.aio.HealthServicer()
+        self._health = _Health(node)
         self._health_changes: asyncio.Queue[bool] = asyncio.Queue()
         self._tasks: list[asyncio.Task[None]] = []
         self.connections = ConnectionWatch()
@@ -243,6 +242,25 @@ class ClientServer:
         )
         for service in GATED_SERVICES:
             await self._health.set(service.descriptor.full_name, status)
+
+
+class _Health(health.aio.HealthServicer):
+    """Tells a check of a missing majority sooner than a watch of the health, which is spared a short election.
+
+    A client checks while its call waits, and a lock with the shortest time to live has under 3 s to find another node.
+    """
+
+    def __init__(self, node: AnyNode) -> None:
+        super().__init__()
+        self._node = node
+
+    async def Check(
+        self, request: health_pb2.HealthCheckRequest, context: Context
+    ) -> health_pb2.HealthCheckResponse:
+        response: health_pb2.HealthCheckResponse = await super().Check(request, context)
+        if request.service and not self._node.has_quorum(within_timeouts=1):
+            response.status = health_pb2.HealthCheckResponse.NOT_SERVING
+        return response
 
 
 def _bind_socket(server: Server, path: Path) -> int:

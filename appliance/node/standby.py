@@ -92,7 +92,7 @@ class StandbyNode:
     def check_in_service(self) -> None:
         self.refuse()
 
-    def has_quorum(self) -> bool:
+    def has_quorum(self, *, within_timeouts: int = 2) -> bool:
         return False
 
     def retention_lag(self, policies: PolicyTable) -> str:

@@ -3,6 +3,7 @@
 import socket
 import threading
 from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import islice
 
 import pytest
@@ -193,6 +194,19 @@ def test_a_call_leaves_a_node_without_a_majority(nodes, monkeypatch):
     with Client([one.address for one in nodes], timeout_s=NEVER_S) as client:
         assert write(client)
     assert nodes[1].calls == ["Write"]
+
+
+@pytest.mark.slow
+def test_a_call_leaves_for_a_node_that_had_no_leader_when_it_was_first_asked(nodes, checks, monkeypatch):
+    hold_writes(nodes[0], monkeypatch)
+    monkeypatch.setattr(watchdog, "COMPARISON_S_MAX", NEVER_S)
+    for one in nodes:
+        one.run(partial(one._server._set_health, has_quorum=False))
+    with Client([one.address for one in nodes], timeout_s=NEVER_S) as client:
+        client.write("pump", {"bar": 1})
+        wait_for("the comparison", lambda: len(checks) >= 3)
+        nodes[1].run(partial(nodes[1]._server._set_health, has_quorum=True))
+        wait_for("the write", lambda: nodes[1].calls == ["Write"])
 
 
 def test_a_call_that_must_not_be_repeated_is_not_watched(nodes, monkeypatch):

@@ -190,6 +190,7 @@ class _Survey:
     def close(self) -> None:
         with self._changed:
             self._is_closed = True
+            self._changed.notify_all()
         for channel in self._channels:
             channel.close()
 
@@ -204,13 +205,22 @@ class _Survey:
                     if self._is_closed:
                         return
                     self._channels.append(channel)
-                health = _health_of(channel, COMPARISON_S_MAX)
+                self._follow(endpoint, address, channel)
             finally:
                 channel.close()
                 forks.note_closed(channel)
-        with self._changed:
-            self.answers.append(Answer(endpoint, address, health, time.monotonic() - self.began_s))
-            self._changed.notify_all()
+
+    def _follow(self, endpoint: str, address: str, channel: grpc.Channel) -> None:
+        """Note a node's health, and ask again while it has no majority. It may be electing a leader."""
+        while True:
+            health = _health_of(channel, COMPARISON_S_MAX)
+            with self._changed:
+                self.answers.append(Answer(endpoint, address, health, time.monotonic() - self.began_s))
+                self._changed.notify_all()
+                if health is not Health.WITHOUT_MAJORITY or self._changed.wait_for(
+                    lambda: self._is_closed, ANSWER_S
+                ):
+                    return
 
 
 def _health_of(channel: grpc.Channel, timeout_s: float) -> Health:

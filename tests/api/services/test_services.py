@@ -295,6 +295,16 @@ async def test_health_of_the_readings_follows_the_node_and_that_of_the_process_d
     assert await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.SERVING
 
 
+async def test_a_health_check_tells_a_missing_majority_after_one_election_timeout(api: Api) -> None:
+    core = api.node.core
+    confirmed_ns = core.clock.monotonic_ns() - core.consensus_options.election_timeout_max_ns - 1
+    with patch.object(core.engine, "confirmed_ns", lambda: confirmed_ns):
+        assert (
+            await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.NOT_SERVING
+        )
+        assert await health_of(api, "") == health_pb2.HealthCheckResponse.SERVING
+
+
 async def reflect(api: Api, version: str, **request: str) -> reflection_pb2.ServerReflectionResponse:
     call = api.channel.stream_stream(
         f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
