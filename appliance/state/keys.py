@@ -294,15 +294,18 @@ def check_transaction(transaction: TransactKeys) -> None:
 
 
 def is_lock_write(operation: Operation) -> bool:
-    """Return whether an operation takes or renews a lock: it puts one small key that expires, if that is its own."""
-    if not operation.HasField("transact"):
+    """Return whether an operation takes, renews or releases a lock.
+
+    It changes one key, on the condition of that key's creation, and puts only a small value that expires.
+    """
+    if not operation.HasField("transact") or len(operation.transact.conditions) != 1:
         return False
     transaction = operation.transact
-    if (len(transaction.conditions), len(transaction.puts), len(transaction.deletes)) != (1, 1, 0):
-        return False
-    condition, put = transaction.conditions[0], transaction.puts[0]
-    is_own = condition.is_of_creation and condition.key == put.key
-    return is_own and put.ttl_seconds > 0 and len(put.value) <= LOCK_VALUE_BYTES_MAX
+    (condition,) = transaction.conditions
+    is_own = condition.is_of_creation and changed_keys(transaction) == [condition.key]
+    return is_own and all(
+        put.ttl_seconds and len(put.value) <= LOCK_VALUE_BYTES_MAX for put in transaction.puts
+    )
 
 
 def _size(record: KeyRecord) -> int:

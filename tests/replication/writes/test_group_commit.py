@@ -202,17 +202,16 @@ def test_keys_and_readings_without_a_connection_wait_only_for_the_budget(
     assert (house.took_ms["program"][0] > 900) == is_spent
 
 
+@pytest.mark.parametrize("is_put", [True, False])
 @pytest.mark.parametrize(("key", "is_delayed"), [("lock", False), ("valve", True)])
 def test_of_all_transactions_only_a_locks_own_skip_the_budget(
-    house: House, node: Machine, key: str, is_delayed: bool
+    house: House, node: Machine, key: str, is_delayed: bool, is_put: bool
 ) -> None:
     node.core.reconfigure(replace(node.core.options, write_budget_bytes=1_000_000))
     node.core.housekeeping.budget.observe(10**9, 1)
     house.become_busy()
-    transact = {
-        "conditions": [{"key": "lock", "is_of_creation": True}],
-        "puts": [{"key": key, "ttl_seconds": 5}],
-    }
+    change = {"puts": [{"key": key, "ttl_seconds": 5}]} if is_put else {"deletes": [key]}
+    transact = {"conditions": [{"key": "lock", "is_of_creation": True}], **change}
     house.submit(node, "program", command_pb2.Operation(transact=transact))
     house.made.run_for(1_000 + AT_ONCE_MS)
     assert (house.took_ms["program"][0] > AT_ONCE_MS) == is_delayed
