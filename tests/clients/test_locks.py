@@ -6,12 +6,23 @@ import copy
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import grpc
 import pytest
 
+import raftberry_client
 from appliance import features
-from raftberry_grpc import Client, ConditionFailed, NotServed, OutcomeUnknown, Overloaded, locks, messages
+from raftberry_grpc import (
+    Client,
+    ConditionFailed,
+    NotServed,
+    OutcomeUnknown,
+    Overloaded,
+    forks,
+    locks,
+    messages,
+)
 from tests.cli.served_node import served_cluster
 from tests.process.support.nodes import wait_for
 
@@ -23,7 +34,8 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now_s=1_000.0)
-    monkeypatch.setattr(locks, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    # This is the clock that also counts while the machine is suspended.
+    monkeypatch.setattr(raftberry_client, "steady_ns", lambda: round(clock.now_s * 1e9))
     monkeypatch.setattr(locks, "CALL_TIMEOUT_S", 120)
     return clock
 
@@ -123,6 +135,25 @@ def test_a_renewal_notices_that_the_key_was_deleted(client):
         wait_for("a renewal", lambda: client.get("lock").revision > lock.revision)
         client.delete("lock")
         wait_for("the loss", lambda: not lock.is_held)
+    assert client.entries() == []
+
+
+def test_a_fork_waits_for_a_renewal(client, monkeypatch):
+    put, is_awaited = locks.Lock._put, []
+
+    def noting_put(lock, revision):
+        is_awaited.append(bool(forks._calls.background))
+        return put(lock, revision)
+
+    with client.lock("lock", ttl_s=5):
+        monkeypatch.setattr(locks.Lock, "_put", noting_put)
+        assert wait_for("a renewal", lambda: is_awaited)[0]
+
+
+def test_an_interrupted_call_leaves_no_lock_that_nobody_can_release(client, monkeypatch):
+    monkeypatch.setattr(client, "_learn_members", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        client.lock("lock", ttl_s=HOUR_S)
     assert client.entries() == []
 
 

@@ -331,11 +331,11 @@ def test_a_damaged_spool_is_put_aside(tmp_path):
 def test_readings_taken_before_the_clock_was_set_get_their_time_afterwards(monkeypatch):
     wall = [5 * 10**9]
     monkeypatch.setattr(raftberry_client.time, "time_ns", lambda: wall[0])
-    monkeypatch.setattr(raftberry_client, "_steady_ns", lambda: 3 * 10**9)
+    monkeypatch.setattr(raftberry_client, "steady_ns", lambda: 3 * 10**9)
     with fake_node() as node, Writer(node.address) as writer:
         writer.write("kitchen", temperature=1.0)
         assert not writer.flush(timeout_s=0.1)
-        monkeypatch.setattr(raftberry_client, "_steady_ns", lambda: 10 * 10**9)
+        monkeypatch.setattr(raftberry_client, "steady_ns", lambda: 10 * 10**9)
         wall[0] = 1_800_000_000 * 10**9
         assert writer.flush()
         assert list(node.lines) == [

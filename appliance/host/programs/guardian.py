@@ -15,9 +15,10 @@ import select
 import signal
 import struct
 import subprocess
+import sys
 import time
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -38,9 +39,12 @@ _SI_KERNEL: Final = 0x80
 """From linux/prctl.h and asm-generic/siginfo.h."""
 
 _ORDER: Final = struct.Struct("Qd?B")
-"""A token and the monotonic time until which the program may run. Or whether the program has a signal, and that."""
+"""A token and the time until which the program may run. Or whether the program has a signal, and that."""
 
 _POLL_S: Final = 0.01
+
+_SLEEP_S_MAX: Final = 0.1
+"""A timeout stands still while the machine is suspended. This is how soon after that the guardian reads the clock."""
 
 
 class Guardian:
@@ -62,6 +66,11 @@ class Guardian:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._signals)
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+        self._loader_pid = None
+        if getattr(sys, "frozen", False):
+            # The process that a user knows, and may kill, is the executable's loader. It cannot pass SIGKILL on.
+            self._loader_pid = os.getppid()
+            _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         orders, self._orders = os.pipe()
         self._pid = os.fork()
         if self._pid:
@@ -83,7 +92,7 @@ class Guardian:
             os._exit(status)
 
     def allow(self, token: int, until_s: float) -> None:
-        """Let the program run until this `time.monotonic()`. The first call starts it. Any thread."""
+        """Let the program run until this time of CLOCK_BOOTTIME. The first call starts it. Any thread."""
         self._order(token, until_s, False, 0)
 
     def cancel(self) -> None:
@@ -92,20 +101,37 @@ class Guardian:
 
     def wait(self) -> int:
         """Pass signals on until the program has ended, and return its status as a shell does."""
+        received = _received(self._signals, self._loader_pid)
         while True:
-            received = signal.sigwaitinfo(self._signals)
-            if received.si_signo != signal.SIGCHLD:
-                # A terminal signals its whole group of processes, and a second Ctrl-C would break a program's clean-up.
-                has_it = received.si_code == _SI_KERNEL and received.si_signo in _FROM_KEYBOARD
-                self._order(0, 0.0, has_it, received.si_signo)
+            number, has_it = next(received)
+            if number != signal.SIGCHLD:
+                self._order(0, 0.0, has_it, number)
             elif (status := _reap(self._pid)) is not None:
                 # Nothing is left unless the guardian was killed.
-                _end_descendants(time.monotonic())
+                _end_descendants(_now_s())
                 return status
 
     def _order(self, *fields: object) -> None:
         with suppress(BrokenPipeError, BlockingIOError):
             os.write(self._orders, _ORDER.pack(*fields))
+
+
+def _received(signals: Iterable[int], loader_pid: int | None) -> Iterator[tuple[int, bool]]:
+    """Yield each signal, and whether the program has it already. A second Ctrl-C would break its clean-up.
+
+    A terminal signals its whole group of processes: the program, the command, and the loader, which passes it on.
+    """
+    typed: set[int] = set()
+    while True:
+        received = signal.sigwaitinfo(signals)
+        number = received.si_signo
+        if received.si_code == _SI_KERNEL and number in _FROM_KEYBOARD:
+            typed.add(number)
+            yield number, True
+        elif received.si_pid == loader_pid and number in typed:
+            typed.remove(number)
+        else:
+            yield number, False
 
 
 def _guard(
@@ -124,7 +150,7 @@ def _guard(
             break
         if number not in _FOR_THE_PROGRAM_ONLY:
             return int(128 + number)
-    if time.monotonic() >= until_s:
+    if _now_s() >= until_s:
         return EXIT_TIME_IS_UP
     try:
         program = start(token)
@@ -135,7 +161,7 @@ def _guard(
     os.setpgid(0, 0)
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
     status, until_s = _follow_orders(orders, program.pid, until_s)
-    _end_descendants(min(until_s, time.monotonic()) + grace_s)
+    _end_descendants(min(until_s, _now_s()) + grace_s)
     if status is None:
         # Only now, because a full pipe or a stopped terminal would block.
         say("the lock is no longer held, so the program was ended")
@@ -149,18 +175,18 @@ def _follow_orders(orders: int, pid: int, until_s: float) -> tuple[int | None, f
     signal.signal(signal.SIGCHLD, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
     while (status := _reap(pid)) is None:
-        ready, _, _ = select.select([orders, woken], [], [], max(until_s - time.monotonic(), 0))
+        ready, _, _ = select.select([orders, woken], [], [], min(max(until_s - _now_s(), 0), _SLEEP_S_MAX))
         if orders in ready:
             if not (order := os.read(orders, _ORDER.size)):
                 break
             _, allowed_s, has_it, number = _ORDER.unpack(order)
             if not number:
                 # A time that is withdrawn still leaves the program its grace.
-                until_s = max(allowed_s, min(until_s, time.monotonic()))
+                until_s = max(allowed_s, min(until_s, _now_s()))
             elif not has_it:
                 with suppress(PermissionError):
                     os.kill(pid, number)
-        elif time.monotonic() >= until_s:
+        elif _now_s() >= until_s:
             break
         else:
             with suppress(BlockingIOError):
@@ -192,10 +218,10 @@ def _reap(pid: int) -> int | None:
 
 
 def _end_descendants(kill_s: float) -> None:
-    """Send all descendants SIGTERM, and SIGKILL from this monotonic time on, until none is left."""
+    """Send all descendants SIGTERM, and SIGKILL from this time on, until none is left."""
     is_warned = False
     while _has_children():
-        is_late = time.monotonic() >= kill_s
+        is_late = _now_s() >= kill_s
         if is_late or not is_warned:
             is_warned = True
             for process in psutil.Process().children(recursive=True):
@@ -211,6 +237,10 @@ def _has_children() -> bool:
     except ChildProcessError:
         return False
     return True
+
+
+def _now_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _prctl(option: int, value: int) -> None:

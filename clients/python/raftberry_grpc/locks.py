@@ -10,11 +10,11 @@ import os
 import secrets
 import socket
 import threading
-import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from raftberry_grpc import errors, messages
+import raftberry_client as base
+from raftberry_grpc import errors, forks, messages
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.records import log
@@ -38,6 +38,11 @@ CALL_TIMEOUT_S: Final = 10.0
 
 def _ignore(*_: object) -> None:
     pass
+
+
+def _now_s() -> float:
+    """Return a time that goes on while this machine is suspended, as that of the key does."""
+    return base.steady_ns() / 1e9
 
 
 class Lock:
@@ -80,7 +85,7 @@ class Lock:
         if os.getpid() != self._pid:
             return False
         with self._mutex:
-            return time.monotonic() < self._until_s
+            return _now_s() < self._until_s
 
     def fence(self) -> dict[str, object]:
         """Return the fields of the condition that this lock is still held. Raises ConditionFailed if it is not."""
@@ -93,8 +98,8 @@ class Lock:
     ) -> None:
         """Wait for the lock, and begin to renew it.
 
-        on_wait: gets the holder's name when the wait begins. on_term: gets the revision, and the `time.monotonic()`
-        until which the lock is held, whenever that changes. It must not block.
+        on_wait: gets the holder's name when the wait begins. on_term: gets the revision, and the time of
+        CLOCK_BOOTTIME until which the lock is held, whenever that changes. It must not block.
         """
         assert not self.revision, "a Lock serves once"
         self._on_term = on_term
@@ -121,7 +126,7 @@ class Lock:
         self._watching.abort()
         # A renewal may still be on its way. It cannot bring a deleted key back.
         self._changing.abort()
-        if time.monotonic() >= expires_s:
+        if _now_s() >= expires_s:
             return
         with self._changing.clone() as connection:
             try:
@@ -154,7 +159,7 @@ class Lock:
         """Put the key if it has this create_revision, through any outage. Return False if it has another."""
         next_warning_s = 0.0
         while True:
-            sent_s = time.monotonic()
+            sent_s = _now_s()
             try:
                 revision = self._put(revision)
             except errors.ConditionFailed:
@@ -170,7 +175,7 @@ class Lock:
                 self._is_released.wait(PAUSE_S_MAX)
                 continue
             # After a late answer, too little would be left for the first renewal.
-            if time.monotonic() < sent_s + self._held_s / 2:
+            if _now_s() < sent_s + self._held_s / 2:
                 self._begin(revision, sent_s)
                 return True
 
@@ -184,10 +189,12 @@ class Lock:
 
     def _renew(self, sent_s: float) -> None:
         due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
-        while not self._is_released.wait(due_s - time.monotonic()) and self.is_held:
-            sent_s = time.monotonic()
+        while not self._is_released.wait(due_s - _now_s()) and self.is_held:
+            sent_s = _now_s()
             try:
-                self._put(self.revision)
+                # A cancelled renewal might cost the lock, so a fork only waits for it.
+                with forks.background_call(cancel=lambda: None):
+                    self._put(self.revision)
             except errors.ConditionFailed:
                 trouble = "its key was deleted"
                 self._hold_until(-math.inf)
@@ -197,7 +204,7 @@ class Lock:
                     self._hold_until(-math.inf)
                     return
                 trouble = str(without_command_advice(error))
-                due_s = time.monotonic() + self._interval_s / 10
+                due_s = _now_s() + self._interval_s / 10
             else:
                 self._hold_until(sent_s + self._held_s)
                 due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
@@ -206,7 +213,7 @@ class Lock:
 
     def _hold_until(self, until_s: float) -> None:
         with self._mutex:
-            if time.monotonic() < self._until_s:
+            if _now_s() < self._until_s:
                 self._until_s = until_s
                 self._on_term(self.revision, until_s)
 

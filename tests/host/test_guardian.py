@@ -1,0 +1,67 @@
+"""The guardian of a program, behind the loader of the executable and on a machine that is suspended."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from itertools import islice
+from types import SimpleNamespace
+
+import pytest
+
+from appliance.host.programs import guardian
+from tests.process.support.nodes import wait_for
+from tests.process.test_locks import is_running, pids_in
+
+COMMAND = """
+import os, sys, time
+from appliance.host.programs.guardian import Guardian
+
+folder, clock_gettime = sys.argv[1], time.clock_gettime
+sys.frozen = True
+
+def with_suspension(clock):
+    return clock_gettime(clock) + 7_200 * (clock == time.CLOCK_BOOTTIME and os.path.exists(f"{folder}/resumed"))
+
+time.clock_gettime = with_suspension
+program = ["sh", "-c", 'echo $$ > "$0/program"; exec sleep 600', folder]
+guardian = Guardian(program, os.environ, token_variable="TOKEN", grace_s=0, say=print)
+guardian.allow(1, time.clock_gettime(time.CLOCK_BOOTTIME) + 3_600)
+sys.exit(guardian.wait())
+"""
+
+
+@pytest.fixture
+def loader(tmp_path):
+    """A parent that waits for the command, as the first process of the executable does."""
+    words = ["sh", "-c", '"$@"; exit $?', "loader", sys.executable, "-c", COMMAND, str(tmp_path)]
+    with subprocess.Popen(words, start_new_session=True) as process:
+        try:
+            wait_for("the program", lambda: pids_in(tmp_path / "program"))
+            yield process
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+def test_a_program_ends_when_the_loader_is_killed(loader, tmp_path):
+    loader.kill()
+    wait_for("the program's end", lambda: not is_running(*pids_in(tmp_path / "program")))
+
+
+@pytest.mark.slow
+def test_the_time_of_a_suspension_counts(loader, tmp_path):
+    (tmp_path / "resumed").touch()
+    wait_for("the command's end", lambda: loader.poll() is not None)
+    assert loader.returncode == guardian.EXIT_TIME_IS_UP
+
+
+def test_a_program_gets_no_second_ctrl_c_by_way_of_the_loader(monkeypatch):
+    typed = SimpleNamespace(si_signo=signal.SIGINT, si_code=guardian._SI_KERNEL, si_pid=0)
+    passed_on = SimpleNamespace(si_signo=signal.SIGINT, si_code=0, si_pid=7)
+    arriving = iter([typed, passed_on, passed_on])
+    monkeypatch.setattr(signal, "sigwaitinfo", lambda _: next(arriving))
+    received = guardian._received({signal.SIGINT}, loader_pid=7)
+    assert list(islice(received, 2)) == [(signal.SIGINT, True), (signal.SIGINT, False)]
