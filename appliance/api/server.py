@@ -244,7 +244,7 @@ class ClientServer:
             await self._health.set(service.descriptor.full_name, status)
 
 
-class _Health(health.aio.HealthServicer):
+class _Health(health.aio.HealthServicer):  # type: ignore[misc]
     """Tells a check of a missing majority sooner than a watch of the health, which is spared a short election.
 
     A client checks while its call waits, and a lock with the shortest time to live has under 3 s to find another node.
