@@ -84,7 +84,8 @@ def add(
     if not dry_run:
         count = found.series_count + (found.older_count if delete_older else 0)
         if delete_series and count and not yes:
-            confirm(f"Delete these {count:,} series with all their readings?")
+            what = "this series with all its" if count == 1 else f"these {count:,} series with all their"
+            confirm(f"Delete {what} readings?")
         elif found.regular_count and not yes and not _is_stored(connection, topic_filter):
             confirm("Stop storing them?")
         response = connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))

@@ -182,7 +182,7 @@ def ignored(tour: Tour) -> None:
         page.get_by_role("button", name="All of Toyota").tap()
         press(page, "Ignore devices like this")
         expect(page.get_by_label("Topics", exact=True)).to_have_value("rtl_433/pi/events/Toyota/#")
-        page.get_by_label("Delete these 1 series").check()
+        page.get_by_label("Delete this series").check()
         tour.inspect(page, "home-ignore-phone", full=True)
         press(page, "Ignore and delete")
         expect(page.get_by_text("This device has no series any more.")).to_be_visible()

@@ -155,7 +155,7 @@ def ignore_families(tour: Tour, page: Page) -> None:
         expect(page.get_by_role("heading", name="Seen once or long ago")).to_be_visible()
         page.get_by_role("button", name="All of").first.tap()
         page.get_by_role("button", name="Ignore devices like this").tap()
-        page.get_by_label(re.compile("Delete these")).check(timeout=SLOW_MS)
+        page.get_by_label(re.compile("Delete th(is|ese)")).check(timeout=SLOW_MS)
         topic_filter = page.get_by_label("Topics").input_value()
         shoot(tour, page, f"ignore-{topic_filter.split('/')[0]}")
         page.get_by_role("button", name="Ignore and delete").tap()

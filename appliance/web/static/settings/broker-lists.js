@@ -140,7 +140,8 @@ export function RetainedDialog() {
     ({ messages, matched_count, matched_bytes, branches }, selection) => {
       const wanted = selection.filter || selection.search;
       const what = `${counted(matched_count, "retained message")} matching ${wanted}`;
-      const deleteAll = html`<${DeleteButton} verb="Delete" what=${what} label="Delete these ${count(matched_count)}"
+      const label = Number(matched_count) === 1 ? "Delete it" : `Delete these ${count(matched_count)}`;
+      const deleteAll = html`<${DeleteButton} verb="Delete" what=${what} label=${label}
         text=${RETAINED_TEXT} warnOf=${{ delete_retained: selection }} onConfirm=${() => deleteRetained(selection)} />`;
       return html`<div class="matched">
           <p role="status">${counted(matched_count, "message")}, ${bytes(Number(matched_bytes))}</p>
