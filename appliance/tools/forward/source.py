@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from appliance.errors import PermissionDenied
 from appliance.names.globs import matcher
 from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.rpc.methods import GET_STATUS, LIST_SERIES, QUERY
@@ -25,6 +24,10 @@ class Selection(Struct, frozen=True):
 
     sensor: str = "*"
     metric: str = "*"
+
+    @property
+    def roll_up_glob(self) -> str:
+        return f"{self.metric}@*"
 
     def has(self, metric: str) -> bool:
         """Return whether a metric that matches the glob is forwarded whole. Roll-ups are only if the glob has an @."""
@@ -66,16 +69,12 @@ class Source:
         if "@" in self.selection.metric:
             return {}
         is_selected = matcher(self.selection.metric)
-        try:
-            return {
-                (one.sensor, one.metric, False): _span_of(one)
-                for response in self._list(self.selection.sensor, f"{self.selection.metric}@*")
-                for one in response.series
-                if one.reading_count and is_roll_up(one.metric) and is_selected(rolled_from(one.metric)[0])
-            }
-        except PermissionDenied:
-            # A token for single metrics does not cover their roll-ups.
-            return {}
+        return {
+            (one.sensor, one.metric, False): _span_of(one)
+            for response in self._list(self.selection.sensor, self.selection.roll_up_glob)
+            for one in response.series
+            if one.reading_count and is_roll_up(one.metric) and is_selected(rolled_from(one.metric)[0])
+        }
 
     def stored_span(self, key: SeriesKey) -> Span | None:
         """Return the span of all readings of one series, or None if it has none."""

@@ -320,6 +320,21 @@ def test_roll_ups_are_sent_for_the_time_before_the_stored_readings(
     }
 
 
+def test_a_token_that_may_not_read_roll_ups_is_named(node, raftberry: Raftberry, receiver, monkeypatch):
+    stream = Connection.stream
+
+    def without_roll_ups(connection, method, request, **options):
+        if "@" in request.metric:
+            raise errors.PermissionDenied("the token does not cover it")
+        return stream(connection, method, request, **options)
+
+    monkeypatch.setattr(Connection, "stream", without_roll_ups)
+    write(node, "kitchen", "temperature", THEN)
+    result = raftberry("forward", receiver.url, "--once", "--metric", "temperature")
+    assert (result.status, list(receiver.lines)) == (0, [line("kitchen", "temperature", THEN)])
+    assert "no roll-ups are sent for dropped readings: the token may not read */temperature@*" in result.err
+
+
 def test_a_position_that_left_text_out_sends_that_once(node, raftberry: Raftberry, receiver):
     write(node, "kitchen", "temperature", THEN)
     node.store("door", "by", {THEN: "Anna"})
