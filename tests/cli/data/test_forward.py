@@ -335,6 +335,31 @@ def test_a_token_that_may_not_read_roll_ups_is_named(node, raftberry: Raftberry,
     assert "no roll-ups are sent for dropped readings: the token may not read */temperature@*" in result.err
 
 
+@pytest.mark.parametrize(
+    ("metric", "value", "options", "version"),
+    [
+        ("by", 1.0, (), 1),
+        ("by", "Anna", (), 2),
+        ("by", "Anna", ("--as-written",), 1),
+        ("by@1h.max", 1.0, (), 2),
+        ("by@1h.max", 1.0, ("--metric", "*@*"), 1),
+    ],
+)
+def test_a_backlog_that_the_previous_release_would_misread_has_another_version(
+    node, raftberry: Raftberry, receiver, metric, value, options, version
+):
+    node.store("door", metric, {THEN: value})
+    receiver.headers = {"X-Influxdb-Build": "OSS"}
+
+    def version_after(answer):
+        receiver.answer = lambda lines: answer if lines else (204, "")
+        raftberry("forward", receiver.url, "--once", "--name", "f", *options)
+        return json.loads(node.node.state.key("forward/f").value)["parts"]["version"]
+
+    assert [version_after((400, "wrong type")), version_after((204, ""))] == [version, 1]
+    assert len(receiver.lines) == 1
+
+
 def test_a_position_that_left_text_out_sends_that_once(node, raftberry: Raftberry, receiver):
     write(node, "kitchen", "temperature", THEN)
     node.store("door", "by", {THEN: "Anna"})

@@ -16,7 +16,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from tests.process.support.client import key_of, write
+from raftberry.v1 import reading_pb2
+from tests.process.support.client import key_of, send, write
 from tests.process.support.nodes import THIS_TREE, Cluster, Command, Node, Program, wait_for
 from tests.tools.forward.receiver import TAKEN, Answer, LineReceiver, line_receiver
 
@@ -37,13 +38,20 @@ class Trial:
         self.written: set[tuple[str, int]] = set()
         receiver.headers = {"X-Influxdb-Build": "OSS"}
 
-    def write(self, sensor: int, first_ns: int, count: int) -> None:
+    def write(self, sensor: int, first_ns: int, count: int, metric: str = "bar") -> None:
         name, times = f"{self._name}{sensor:02}", range(first_ns, first_ns + count * STEP_NS, STEP_NS)
-        write(self.node, name, "bar", [1.0] * count, times)
-        self.written |= {(f"bar,sensor={name}", one) for one in times}
+        write(self.node, name, metric, [1.0] * count, times)
+        self.written |= {(f"{metric},sensor={name}", one) for one in times}
+
+    def write_text(self, sensor: int, time_ns: int) -> None:
+        name = f"{self._name}{sensor:02}"
+        text = reading_pb2.Readings(sensor=name, metric="bar", time_unix_nano=[time_ns], text_value=["shut"])
+        send(self.node, text)
+        self.written.add((f"bar,sensor={name}", time_ns))
 
     def forward(self, program: Program, *options: str) -> Command:
-        words = ("--name", self._name, "--sensor", f"{self._name}*", "-e", self.node.client_address)
+        words: tuple[str, ...] = ("--name", self._name, "--sensor", f"{self._name}*", "--metric", "bar")
+        words += ("-e", self.node.client_address)
         return Command("forward", self.receiver.url, *words, *options, program=program)
 
     def finish(self, program: Program) -> int:
@@ -112,6 +120,30 @@ def check_within_an_outage(trial: Trial, release: Program) -> None:
     assert trial.finish(THIS_TREE) == 0
 
 
+def check_with_text(trial: Trial, release: Program) -> None:
+    trial.write_text(1, FIRST_NS)
+    check_with_unasked_series(trial, release)
+
+
+def check_with_roll_ups(trial: Trial, release: Program) -> None:
+    for figure in ("min", "max"):
+        trial.write(0, FIRST_NS - 100 * STEP_NS, 10, f"bar@1m.{figure}")
+    check_with_unasked_series(trial, release)
+
+
+def check_with_unasked_series(trial: Trial, release: Program) -> None:
+    """The release sends the backlog or refuses the position. It takes that again once the backlog is sent."""
+    trial.write(0, FIRST_NS, 100)
+    trial.leave_waiting()
+    trial.receiver.answer = lambda _: TAKEN
+    with trial.forward(release, "--once") as command:
+        ended = command.wait(status=None)
+    assert ended.returncode == 0 or "holds something else" in ended.stderr, ended
+    trial.finish(THIS_TREE)
+    trial.write(0, FIRST_NS - 1, 1)
+    assert trial.finish(release) == 1
+
+
 def main(tree: Path, names: list[str]) -> None:
     release = Program(tree.name, tree, (str(tree / ".venv/bin/python"), "-B", "-m", "appliance"))
     checks: dict[str, Callable[[Trial], None]] = {
@@ -119,6 +151,8 @@ def main(tree: Path, names: list[str]) -> None:
         "up": lambda trial: check_within_a_history(trial, release, THIS_TREE),
         "down": lambda trial: check_within_a_history(trial, THIS_TREE, release),
         "outage": lambda trial: check_within_an_outage(trial, release),
+        "text": lambda trial: check_with_text(trial, release),
+        "roll-ups": lambda trial: check_with_roll_ups(trial, release),
     }
     with (
         tempfile.TemporaryDirectory() as folder,
