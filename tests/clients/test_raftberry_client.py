@@ -13,6 +13,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -508,3 +509,13 @@ def test_a_child_that_was_forked_while_its_parent_spooled_can_write(tmp_path):
         )
         assert len(node.lines) == 1, done.stderr
         assert "without a spool" in done.stderr
+
+
+def test_a_node_that_hangs_is_not_awaited_again_over_a_new_connection(monkeypatch):
+    hanging = Mock(**{"getresponse.side_effect": TimeoutError("timed out")})
+    node = raftberry_client._Node("127.0.0.1", "")
+    node._connection = hanging
+    monkeypatch.setattr(node, "_connect", lambda: hanging)
+    with pytest.raises(raftberry_client.Unreachable, match="timed out"):
+        node.post(b"bar,sensor=pump value=1")
+    assert hanging.request.call_count == 1
