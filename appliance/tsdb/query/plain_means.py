@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
 from appliance.times.nanoseconds import HOUR_NS, TIME_MAX, TIME_MIN
@@ -379,8 +380,9 @@ def _timed_ends(readings: Columns) -> Times:
     are_alike = _are_near(lasts - firsts + 1.0) & (rises & falls)[:-1] & (rises & falls)[1:]
     # For each three runs in a row, and then for each TIMED_RUNS, whether a timer has made them.
     are_steady = are_alike[:-1] & are_alike[1:] & _are_near(np.diff(times[firsts]).astype(np.float64))
-    are_timed = np.convolve(are_steady, np.ones(TIMED_RUNS - 2), "valid") == TIMED_RUNS - 2
-    ends: Times = times[lasts[np.convolve(are_timed, np.ones(TIMED_RUNS)) > 0]]
+    are_timed = sliding_window_view(are_steady, TIMED_RUNS - 2).all(axis=1)
+    is_among_timed = sliding_window_view(np.pad(are_timed, TIMED_RUNS - 1), TIMED_RUNS).any(axis=1)
+    ends: Times = times[lasts[is_among_timed]]
     return ends
 
 

@@ -101,7 +101,7 @@ class Scan:
         """Estimate the readings of some series in [start, end), as if each were evenly spaced."""
         firsts, lasts = self.first_times[among].astype(np.float64), self.last_times[among].astype(np.float64)
         shares = (np.minimum(lasts, end) - np.maximum(firsts, start)) / np.maximum(lasts - firsts, 1)
-        return int(self._chosen.reading_counts[among] @ shares.clip(0, 1))
+        return int((self._chosen.reading_counts[among] * shares.clip(0, 1)).sum())
 
     def may_lack_readings(self, start: int) -> bool:
         """Return whether a policy may have dropped numbers of some series from `start` on."""
