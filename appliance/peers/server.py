@@ -46,7 +46,7 @@ class PeerServer:
         options: PeerOptions | None = None,
         expects_peers: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Create the server. While `expects_peers` is false, it refuses every call and every lane."""
+        """Create the server. While `expects_peers` is false, it refuses every lane, and every call but Found."""
         self._expects_peers = expects_peers
         self._listen_address = listen_address
         self.answer_found = answer_found
@@ -73,7 +73,8 @@ class PeerServer:
         """Bind and serve. `port` is then the bound port (useful if port 0 was asked for)."""
         assert self._server is None
         handlers = {
-            "Found": self._handler(self._found),
+            # This only names the node and its cluster. A clone finds its running original by it.
+            "Found": grpc.unary_unary_rpc_method_handler(self._found),
             "Replace": self._handler(self._replace),
             "RollCall": self._handler(self._roll_call),
             "FetchAuthority": self._handler(self._fetch_authority),

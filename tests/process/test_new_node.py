@@ -15,9 +15,9 @@ from tests.peers.harness import framed
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, plain_channel
 
 
-def found_code(node: Node) -> grpc.StatusCode:
+def code_of(node: Node, method: str) -> grpc.StatusCode:
     with plain_channel(node.peer_address) as channel:
-        return channel.unary_unary(f"/{SERVICE}/Found").future(b"", timeout=READY_TIMEOUT_S).code()
+        return channel.unary_unary(f"/{SERVICE}/{method}").future(b"", timeout=READY_TIMEOUT_S).code()
 
 
 def answers_a_hello(node: Node) -> bool:
@@ -35,5 +35,6 @@ def test_the_peer_port_of_a_new_node_takes_nobody_except_in_a_trial(tmp_path: Pa
     with Node("n1", tmp_path / "n1", secured=True) as node:
         node.start(arguments=["--trust-loopback"] if is_trial else [])
         node.wait_serving()
-        assert found_code(node) is (grpc.StatusCode.OK if is_trial else grpc.StatusCode.UNAVAILABLE)
+        assert code_of(node, "Found") is grpc.StatusCode.OK
+        assert (code_of(node, "FetchAuthority") is grpc.StatusCode.UNAVAILABLE) is not is_trial
         assert answers_a_hello(node) is is_trial
