@@ -99,7 +99,7 @@ def test_the_examples_of_the_manual_run(client, node, monkeypatch, capsys):
     pages = "".join((ROOT / "docs" / page).read_text() for page in ("reference/sdk.md", "write/python.md"))
     for example in re.findall(r"```python\n(.*?)```", pages, re.DOTALL):
         # Those name other machines, or never end.
-        if "pi-1.local" not in example and ".watch" not in example:
+        if not any(word in example for word in ("pi-1.local", ".watch", "while lock.is_held")):
             exec(example, dict(given))
     assert "value=3.1" in capsys.readouterr().out
     assert client.get("pump/limit").value == b"5"

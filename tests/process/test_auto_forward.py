@@ -13,7 +13,7 @@ import pytest
 
 from appliance.node.recovery.backup_file import BackupReader
 from tests.process.support.client import readings_of, write
-from tests.process.support.nodes import Cluster, Command, Node, raftberry, wait_for
+from tests.process.support.nodes import STEADY, Cluster, Command, Node, raftberry, wait_for
 from tests.process.support.writers import wait_more, writing
 from tests.tools.forward.receiver import TAKEN, LineReceiver, line_receiver
 
@@ -83,8 +83,10 @@ def test_every_reading_arrives_though_the_process_and_the_leader_are_killed(
 
 
 def test_a_follower_shows_the_present_state_or_says_that_it_does_not_know(
-    cluster: Cluster, receiver: LineReceiver
+    start_cluster, receiver: LineReceiver
 ) -> None:
+    # The test asks a follower, which an election on a busy machine would make the leader.
+    cluster = start_cluster(settings=STEADY)
     leader, (follower, other) = cluster.leader(), cluster.followers()
     receiver.headers["X-Influxdb-Build"] = "OSS"
     write(leader, "hall", "temperature", [1.0, float("nan")], [1, 2])

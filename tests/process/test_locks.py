@@ -80,7 +80,11 @@ def test_no_process_of_a_program_outlives_its_lock(node: Node, tmp_path: Path, v
         assert not any(map(is_running, pids))
 
 
-def test_a_program_gets_the_users_environment_and_leaves_no_child(node: Node, tmp_path: Path) -> None:
+def test_a_program_gets_the_users_environment_and_leaves_no_child(
+    node: Node, tmp_path: Path, monkeypatch
+) -> None:
+    # A command that an earlier test ran in this process has set it.
+    monkeypatch.delenv("GRPC_SSL_CIPHER_SUITES", raising=False)
     script = 'sleep 600 & echo $! > "$0/child"; echo "${GRPC_SSL_CIPHER_SUITES-unset}"; kill -HUP $$'
     with locking(node, script, tmp_path) as command:
         assert command.wait(status=128 + signal.SIGHUP).stdout == "unset\n"
