@@ -11,6 +11,7 @@ and the leader computes it again. Otherwise it would stay, as any window that co
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
@@ -64,15 +65,17 @@ async def delete_span(
 
     The caller must have passed a read barrier.
     """
-    series_count = 0
+    rolled_from = node.state.retention.policies.rolled_from
+    affected: set[tuple[str, str, bool]] = set()
     reading_count = 0
     for info, its_span, is_matched in await spans_to_delete(node, sensor, metric, span):
         if not is_matched:
-            await _delete(node, info, its_span, deadline_ns=deadline_ns)
+            if await _delete(node, info, its_span, deadline_ns=deadline_ns):
+                affected.add((info.sensor, rolled_from(info.metric)[0], False))
         elif count := await _delete_with_cut_windows(node, info, span, deadline_ns=deadline_ns):
-            series_count += 1
+            affected.add((info.sensor, info.metric, info.value_type is TEXT_TYPE))
             reading_count += count
-    return Deleted(node.state.position, series_count, reading_count)
+    return Deleted(node.state.position, len(affected), reading_count)
 
 
 async def delete_moved(node: AnyNode, names: Names, span: Span, *, is_text: bool, writer: str) -> None:
@@ -80,10 +83,12 @@ async def delete_moved(node: AnyNode, names: Names, span: Span, *, is_text: bool
 
     Raises ConditionFailed if the series has gone back to its former holder, whose readings the span may have by now.
     """
+    spans = await spans_to_delete(node, *names, span)
+    spans = [one for one in spans if (one[0].value_type is TEXT_TYPE) == is_text]
+    if not any(is_matched for _, _, is_matched in spans):
+        return
     # The windows go first, because the former holder may write as soon as the readings are gone.
-    for info, its_span, is_matched in reversed(await spans_to_delete(node, *names, span)):
-        if (info.value_type is TEXT_TYPE) != is_text:
-            continue
+    for info, its_span, is_matched in reversed(spans):
         if is_matched:
             await _delete_with_cut_windows(node, info, span, deadline_ns=None, writer=writer)
         else:
@@ -107,8 +112,9 @@ async def spans_to_delete(
 ) -> list[tuple[SeriesInfo, Span, bool]]:
     """Return (series, span to delete, whether the globs match it) for each series that a delete affects.
 
-    These are the matching series whose readings overlap `span`, and their roll-ups. The span of a roll-up covers only
-    the windows that lie wholly in `span`; the others are computed again.
+    These are the matching series whose readings overlap `span`, and the roll-ups of all matching names, also of those
+    without readings there. The span of a roll-up covers only the windows that lie wholly in `span`; the others are
+    computed again.
     """
     policies = node.state.retention.policies
     is_wanted = matcher(metric)
@@ -126,16 +132,23 @@ async def spans_to_delete(
                 continue
             if is_wanted(info.metric) and span.meets(info.first_time, info.last_time):
                 matching.append(info)
-    found: list[tuple[SeriesInfo, Span, bool]] = []
-    for info in matching:
-        found.append((info, span, True))
-        if info.value_type is TEXT_TYPE:
-            continue
-        for rolled, windows in roll_ups.get((info.sensor, info.metric), ()):
+
+    def take_whole_windows(names: Names) -> Iterator[tuple[SeriesInfo, Span, bool]]:
+        for rolled, windows in roll_ups.pop(names, ()):
             inner = Span(first_whole(windows, span.first), windows.begin_of(span.last + 1) - 1)
             if inner.first <= inner.last:
-                found.append((rolled, inner, False))
-    return found
+                yield rolled, inner, False
+
+    found: list[tuple[SeriesInfo, Span, bool]] = []
+    async for info in yielding(matching):
+        found.append((info, span, True))
+        if info.value_type is not TEXT_TYPE:
+            found += take_whole_windows((info.sensor, info.metric))
+    without_readings: list[tuple[SeriesInfo, Span, bool]] = []
+    async for names in yielding(list(roll_ups)):
+        if is_wanted(names[1]):
+            without_readings += take_whole_windows(names)
+    return without_readings + found
 
 
 async def _cut_windows(node: AnyNode, info: SeriesInfo, span: Span) -> list[_CutWindow]:

@@ -45,6 +45,8 @@ class Sources(NamedTuple):
     corrections: Corrections
     views: StoredViews
     widths: dict[Names, list[RollUpName]]
+    dropped_before: dict[Names, int]
+    """For each series of the chain, the time before which it has lost its readings. A resting one has no view."""
 
     @property
     def has_roll_ups(self) -> bool:
@@ -66,10 +68,16 @@ class SourceIndex:
         self._parse_roll_up = parse_roll_up
 
     @cached_property
-    def _rows_by_name(self) -> dict[Names, int]:
+    def _all_rows_by_name(self) -> dict[Names, int]:
         keys = self._stats.keys
-        stored = (row for row in self._rows if Series(self._stats, row).value_type is not None)
-        return {names_of(keys[row]): row for row in stored if not is_text_key(keys[row])}
+        found = (Series(self._stats, row) for row in self._rows)
+        rows = (series.row for series in found if series.value_type is not None or series.is_resting)
+        return {names_of(keys[row]): row for row in rows if not is_text_key(keys[row])}
+
+    @cached_property
+    def _rows_by_name(self) -> dict[Names, int]:
+        rows = self._all_rows_by_name.items()
+        return {names: row for names, row in rows if not Series(self._stats, row).is_resting}
 
     @cached_property
     def _roll_ups(self) -> dict[Names, list[Names]]:
@@ -105,7 +113,12 @@ class SourceIndex:
         views = StoredViews(
             {series_names: view_series(Series(self._stats, row)) for series_names, row in rows.items()}
         )
-        return Sources(names, corrections, views, widths)
+        known = self._all_rows_by_name
+        dropped_before = {
+            source: Series(self._stats, known[source]).dropped_before if source in known else TIME_MIN
+            for source in chain
+        }
+        return Sources(names, corrections, views, widths, dropped_before)
 
     def _widths(self, names: Names) -> list[RollUpName]:
         """Return the roll-ups of a series, one for each width, the finest first.

@@ -45,10 +45,11 @@ class Coverage:
         self.missing: list[range] = []
         for link in reversed(list(sources.corrections.links(sources.names))):
             wholes = whole_parts(link, sources, readings)[:WIDTHS_MAX]
-            self._add(link, sources.views.found.get(link.series.names), wholes, as_chart=as_chart)
+            self._add(link, sources, wholes, as_chart=as_chart)
 
-    def _add(self, link: Link, own: SeriesView | None, wholes: list[Part], *, as_chart: bool) -> None:
-        """Add the parts and the missing spans of one series of the chain. own: None if it has no readings left."""
+    def _add(self, link: Link, sources: Sources, wholes: list[Part], *, as_chart: bool) -> None:
+        """Add the parts and the missing spans of one series of the chain."""
+        own = sources.views.found.get(link.series.names)
         counted = [(whole, (whole.stored("count") or whole.maxima).view) for whole in wholes]
         if not as_chart:
             # A chart also draws imported roll-ups, whose counts may be floats or missing.
@@ -58,7 +59,7 @@ class Coverage:
                 if counts.value_type is INTEGER_TYPE and whole.stored("count")
             ]
         dropped_whole_before = max((recorded_time(counts) for _, counts in counted), default=TIME_MIN)
-        gone_before = dropped_before = max(dropped_whole_before, own.dropped_before if own else TIME_MIN)
+        gone_before = dropped_before = max(dropped_whole_before, sources.dropped_before[link.series.names])
         born = _born(counted)
         if as_chart:
             gone_before = max(dropped_before, own.first_time) if own else TIME_MAX
