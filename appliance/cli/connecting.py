@@ -41,6 +41,7 @@ _PARAMETERS_BY_FIELD: Final = {
     "time_zone": ("zone",),
     "filter": ("topic_filter",),
     "for": ("silent",),
+    "start": ("last",),
     "limit": ("above", "below", "counts_above"),
     "meter_kind": ("kind",),
     "number_words": ("words",),

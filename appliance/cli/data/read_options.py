@@ -23,16 +23,24 @@ raw_option: Final = click.option(
 
 
 def no_series(connection: Connection, sensor: str, metric: str, *, with_text: bool) -> NotFound:
-    """Build the NotFound error for globs without a match. It suggests --text if they match text series."""
+    """Build the NotFound error for globs without a result. It tells of text, and of series without readings."""
     message = f"no series matches {sensor!r} {metric!r}"
     request = reading_pb2.ListSeriesRequest(
         sensor=sensor, metric=metric, include_text=True, consistency=reading_pb2.CONSISTENCY_LOCAL
     )
-    if with_text or not any(
-        series.text for part in connection.stream(LIST_SERIES, request) for series in part.series
-    ):
-        return NotFound(message + two_words_advice(connection, sensor, metric))
-    return NotFound(f"{message}, except series of text: --text shows them")
+    kinds = {
+        (series.text, series.reading_count > 0)
+        for part in connection.stream(LIST_SERIES, request)
+        for series in part.series
+    }
+    if not with_text and any(is_text for is_text, _ in kinds):
+        return NotFound(f"{message}, except series of text: --text shows them")
+    if (False, False) in kinds:
+        return NotFound(
+            f"no series that matches {sensor!r} {metric!r} has a reading now; if it has roll-ups, "
+            "`raftberry query` with --aggregate reads them"
+        )
+    return NotFound(message + two_words_advice(connection, sensor, metric))
 
 
 def note_hidden_text(series_count: int) -> None:

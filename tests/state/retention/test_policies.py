@@ -176,7 +176,7 @@ def test_each_policy_is_compiled_once_however_many_follow(
         (Policy("*", "*"), "neither ends readings nor rolls them up"),
         (Policy("*", "*", 1), "a minute to 292 years"),
         (Policy("*", "*", DAY, (RollUp(1, 0),)), "a second to 366 days"),
-        (Policy("*", "*", MINUTE, (RollUp(2 * MINUTE, 0),)), "wider than the time"),
+        (Policy("*", "*", MINUTE, (RollUp(2 * MINUTE, 0),)), "a window of 2m is wider than the time"),
         (Policy("*", "*", DAY, tuple(RollUp(MINUTE * n, 0) for n in range(1, 6))), "at most 4"),
     ],
 )
