@@ -266,7 +266,7 @@ class BlindSpots:
     def _spelling_warning(self, names: Names, text: str) -> str:
         """Return a warning if the series' text differs from the rule's only in case, spaces or tense, or ""."""
         wanted = self._rule.text
-        if text == wanted or _stems(text).isdisjoint(_stems(wanted)):
+        if text in self._rule.spellings.values() or _stems(text).isdisjoint(_stems(wanted)):
             return ""
         return f"compares with exactly {quoted(wanted)}, but {'/'.join(names)} sends {quoted(text)}"
 

@@ -52,7 +52,7 @@ class AlarmBounds:
         """Whether the text of its rule is the one value that leaves an instance unchanged. Otherwise all others do."""
 
         self._has_number: Mask = np.zeros(_SLOTS_MIN, bool)
-        """Whether a number stands for the text of its rule."""
+        """Whether a number stands for the text of its rule. Then several values are that state."""
 
         self._since = array("q", [0] * _WIDTH * _SLOTS_MIN)
         """The TIME_FIELDS of each slot. It grows in place, because the instances refer to it."""
@@ -101,7 +101,7 @@ class AlarmBounds:
         self.is_on_count[slots] = rule.is_on_count
         self.rule_ids[slots] = id(rule)
         if rule.is_on_text:
-            self._text_ids[slots] = rule.text_id
+            self._text_ids[slots] = next(iter(rule.spellings))
         self.set_bad(rule, slots, False)
         self.set_bad(rule, slots_of([instance for instance in instances if instance.is_bad]), True)
 
@@ -180,7 +180,7 @@ class AlarmBounds:
         ids = self._text_ids[slots]
         may_be_equal = is_text & (least <= ids) & (ids <= greatest)
         differs = np.where(self._holds_text[slots], ~may_be_equal | (least != greatest), may_be_equal)
-        return np.where(is_text, differs, differs | self._has_number[slots])
+        return differs | self._has_number[slots]
 
 
 def slots_of(instances: Sequence[AlarmInstance]) -> Rows:

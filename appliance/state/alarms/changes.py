@@ -248,7 +248,7 @@ def _latest(mask: Mask, firsts: Rows) -> Rows:
 def verdicts(rule: Rule, values: Values) -> tuple[Mask, Mask]:
     """Return two masks: the values that make an instance bad, and those that make it good. Others change nothing."""
     if rule.is_on_text:
-        is_equal = (values.bits == rule.text_id) & (values.kinds == TEXT_KIND)
+        is_equal = np.isin(values.bits, list(rule.spellings)) & (values.kinds == TEXT_KIND)
         if rule.number is not None:
             is_equal |= (values.floats == rule.number) & (values.kinds != TEXT_KIND)
         return (is_equal, ~is_equal) if rule.condition is Condition.IS else (~is_equal, is_equal)

@@ -17,7 +17,7 @@ from appliance.errors import NotApplied
 from appliance.model import MeterKind
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.rule_table import RuleTable
-from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.alarms.rules import Rule
 from appliance.state.keys import KEY_KINDS
 from appliance.state.legacy_operations import batch_by_ref
 from appliance.tsdb.encoding.batch import KIND_MASK
@@ -94,7 +94,7 @@ class AlarmForecast:
             return was_bad
         if rule.is_on_text:
             is_evaluated = instance is not None or rule.begins_with(is_text=isinstance(value, bytes))
-            is_bad = (value in (rule.text.encode(), rule.number)) == (rule.condition is Condition.IS)
+            is_bad = rule.is_bad_state(value.decode(errors="replace") if isinstance(value, bytes) else value)
             return is_evaluated and is_bad != was_bad
         if isinstance(value, bytes):
             return False
