@@ -47,6 +47,9 @@ class Client:
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 
+    def invocation_metadata(self):
+        return ()
+
     def start(self, node: MemoryNode) -> None:
         self.conversions = Conversions(node)
         StreamWriter(node, self.conversions, self, self.errors.append).start()

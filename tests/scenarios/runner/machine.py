@@ -37,6 +37,7 @@ from appliance.limits import GIB, MIB
 from appliance.model import Resources
 from appliance.node.runtime import wake_all_jobs
 from appliance.node.workers import ThreadWorkers
+from appliance.replication.upkeep.loop_wait import LoopWait
 from appliance.times.nanoseconds import SECOND_NS
 from tests.scenarios.runner.local_grpc import LocalGrpc
 from tests.scenarios.runner.local_sockets import LocalSocket, resolve_locally
@@ -215,6 +216,8 @@ class Machine:
             patch.object(ThreadPoolExecutor, "submit", run_at_once),
             patch.object(sender, "threading", SimpleNamespace(Thread=inline_thread)),
             patch.object(HttpPost, "send", self._post),
+            # The clock moves in steps, which would look like a loop that waits for its processor.
+            patch.object(LoopWait, "_step", nothing),
         ]
 
 
