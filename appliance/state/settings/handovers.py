@@ -21,9 +21,6 @@ SETTLED_AFTER_NS: Final = 7 * DAY_NS
 SETTLED_AFTER_READINGS: Final = 10_000
 """The number of readings after which it does so too. It bounds what a return has to delete."""
 
-UNKNOWN: Final = 0
-"""The mark of whoever wrote lines before feature level 19, or in an import that named no database."""
-
 
 def mark_of(writer: str) -> int:
     return zlib.crc32(writer.encode()) or 1
@@ -42,23 +39,17 @@ def open_handovers(handovers: Sequence[Handover], series: Series) -> list[Handov
 
 
 def share_of(handovers: Sequence[Handover], series: Series, mark: int) -> list[Span]:
-    """Return the spans of the readings that a writer has written or repeated, or that may be its own.
-
-    These are those of an unknown writer until somebody has settled, and all before a handover that it has settled.
-    """
+    """Return the spans of the readings that a writer has written or repeated, or has kept by settling."""
     spans = []
     last_time, count = series.last_time, series.reading_count
-    is_open = True
     for handover in reversed(handovers):
-        is_settled = _is_settled(handover, last_time, count)
-        is_open &= not is_settled
         if mark_of(handover.writer) == mark:
+            is_settled = _is_settled(handover, last_time, count)
             spans.append(Span(TIME_MIN if is_settled else handover.since_unix_nano + 1, last_time))
             if handover.HasField("repeated"):
                 spans.append(Span(handover.repeated.first_unix_nano, handover.repeated.last_unix_nano))
         last_time, count = handover.since_unix_nano, handover.reading_count
-    first_writer = handovers[0].former
-    if first_writer == mark or (first_writer == UNKNOWN and is_open):
+    if handovers and handovers[0].former == mark:
         spans.append(Span(TIME_MIN, last_time))
     return sorted(span for span in spans if span.first <= span.last)
 

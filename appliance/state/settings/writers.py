@@ -1,8 +1,8 @@
 """Which writer holds each series, so that two databases never mix their readings or replace each other's.
 
-The first writer of a series holds it. Another one may take it over (handovers.py). If a former holder returns before
-that is settled, the two are different sources. A write that is refused here changes nothing, and its node resolves the
-conflict (ingest/conflicts.py).
+The first writer of a series holds it, with any history whose writer is unknown. Another one may take it over
+(handovers.py). If a former holder returns before that is settled, the two are different sources. A write that is
+refused here changes nothing, and its node resolves the conflict (ingest/conflicts.py).
 
     key           value, after the format byte 1
     w CHUNK       the holders of 256 refs
@@ -26,7 +26,7 @@ from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.twins import split_twin, twin_of
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.record_format import FORMAT, record_of
-from appliance.state.settings.handovers import UNKNOWN, mark_of, open_handovers, share_of
+from appliance.state.settings.handovers import mark_of, open_handovers, share_of
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
@@ -43,6 +43,7 @@ WRITER_KINDS: Final = (_HOLDERS, _HANDOVERS, _WRITER)
 HANDOVERS_MAX: Final = 8
 """The most handovers that a series remembers. While all are open, a further writer gets a twin at once."""
 
+_NO_HOLDER: Final = 0
 _MOVER: Final = "move:"
 _CHUNK_REFS: Final = 256
 _MARK: Final = np.dtype("<u4")
@@ -117,10 +118,7 @@ class WriterTable:
 
     def share(self, series: Series, writer: str) -> list[Span]:
         """Return the spans of the readings that a writer must go on reading, if it gets a twin."""
-        if handovers := self.handovers_of(series.series_ref).handovers:
-            return share_of(handovers, series, mark_of(writer))
-        is_own = self._holder_of(series.series_ref) in (UNKNOWN, mark_of(writer))
-        return [Span(TIME_MIN, series.last_time)] if is_own else []
+        return share_of(self.handovers_of(series.series_ref).handovers, series, mark_of(writer))
 
     def obstacle(self, table: SeriesTable, series: Series, writer: str, first_time: int) -> Obstacle | None:
         """Return why a writer may not write readings from `first_time` on to a series, or None if it may."""
@@ -187,7 +185,12 @@ class WriterTable:
         for added in origins:
             for is_text in (False, True):
                 series = table.find(added.sensor, added.metric, is_text=is_text)
-                if added.writer and series is not None and self._is_free(series):
+                if (
+                    added.writer
+                    and series is not None
+                    and not series.packed_origins
+                    and self._is_free(series)
+                ):
                     self._hold([series.series_ref], mark_of(added.writer))
 
     def change(self, table: SeriesTable, writer: str, change: ChangeHandovers) -> None:
@@ -250,10 +253,7 @@ class WriterTable:
         self._put(ref, Handovers(handovers=handovers))
 
     def _is_free(self, series: Series) -> bool:
-        """Return whether a series has no readings of any database, or is a twin that its writer has yet to take."""
-        if self._holder_of(series.series_ref) != UNKNOWN:
-            return False
-        return not series.packed_origins or bool(split_twin(series.sensor)[1])
+        return self._holder_of(series.series_ref) == _NO_HOLDER
 
     def _handed_to(self, series: Series, writer: str) -> Handovers:
         """Return the handovers of a series, with one more unless this writer holds it."""
@@ -297,7 +297,7 @@ class WriterTable:
         self._records.put(_WRITER + writer.encode(), record_of(WriterRecord(has_twins=True)))
 
     def _holder_of(self, ref: int) -> int:
-        return int(self._holders.item(ref)) if ref < len(self._holders) else UNKNOWN
+        return int(self._holders.item(ref)) if ref < len(self._holders) else _NO_HOLDER
 
     def _chunk(self, number: int) -> NDArray[np.uint32]:
         return self._holders[number * _CHUNK_REFS : (number + 1) * _CHUNK_REFS]

@@ -28,29 +28,15 @@ async def store_without_writer(port, values):
     await port.node.store("s", "m.w", {THEN + time: float(value) for time, value in values.items()}, origin)
 
 
-@pytest.mark.parametrize("earlier", ["", "home", "garden", "home garden", "garden home"])
-async def test_history_of_an_unknown_writer_is_never_replaced_and_stays_with_all(port, earlier):
-    history = {0: 1, 10: 2}
-    await store_without_writer(port, history)
-    sent = {"home": dict(history), "garden": dict(history)}
-    steps = [(name, {11 + number: 5 + number}) for number, name in enumerate(earlier.split())]
-    for database, values in [*steps, ("garden", {10: 99}), ("home", {20: 3}), ("garden", {30: 98})]:
-        await write(port, database, values)
-        sent[database] |= values
-    if earlier == "home garden":
-        # These are also the writes of a database that was renamed to garden, and has corrected itself.
-        sent["garden"][11] = 5
-    assert {name: await read(port, name) for name in sent} == sent
-    await write(port, "home", {0: 1.5})
-    assert await read(port, "home") == sent["home"] | {0: 1.5}
-    assert await read(port, "garden") == sent["garden"]
-
-
-async def test_the_only_writer_for_a_week_corrects_unknown_history_in_place(port):
-    await store_without_writer(port, {0: 1})
-    await write(port, "home", {1: 2, 8 * DAY_NS: 3})
-    await write(port, "home", {0: 1.5})
-    assert await port.node.readings("s", "m.w") == {THEN: 1.5, THEN + 1: 2, THEN + 8 * DAY_NS: 3}
+@pytest.mark.parametrize("earlier", [{}, {10: 2}, {20: 3}])
+async def test_the_first_database_corrects_the_history_of_an_unknown_writer_in_place(port, earlier):
+    await store_without_writer(port, {0: 1, 10: 2})
+    for values in filter(None, [earlier, {0: 1.5, 5: 4}]):
+        await write(port, "home", values)
+    await write(port, "garden", {10: 99})
+    assert not port.node.state.has_names("s@db:home", "m.w")
+    assert await read(port, "home") == {0: 1.5, 5: 4, 10: 2} | earlier
+    assert await read(port, "garden") == {10: 99}
 
 
 @pytest.mark.parametrize("first", ["roof", "balcony"])
@@ -100,7 +86,7 @@ async def test_each_database_reads_back_what_it_wrote(port, seed):
     history = dict.fromkeys(range(3), 0) if seed % 3 == 0 else {}
     if history:
         await store_without_writer(port, history)
-    sent = {name: dict(history) for name in "abc"[: 2 + seed % 2]}
+    sent = {name: {} for name in "abc"[: 2 + seed % 2]}
     ends = dict.fromkeys(sent, len(history))
     for step in range(14):
         name = chance.choice(list(sent))
@@ -108,7 +94,8 @@ async def test_each_database_reads_back_what_it_wrote(port, seed):
         times = range(first, first + chance.randint(1, 4), chance.choice([1, 1, 2]))
         values = {time: 0 if chance.random() < 0.85 else step + 1 for time in times}
         await write(chance.choice(ports), name, values)
-        sent[name] |= values
+        sent[name] |= values if step else history | values
         ends[name] = max(ends[name], times[-1] + 1)
+        assert step or not port.node.state.settings.writers.has_twins
         for one, its_values in sent.items():
             assert its_values.items() <= (await read(port, one)).items(), (step, one)
