@@ -77,7 +77,7 @@ class Conflicts:
         self._store = store
         self._repeats: list[ChangeHandovers] = []
         self.step_count = 0
-        """The number of changes that it has committed."""
+        """The number of steps that it has committed. While it grows, the request makes progress."""
 
     async def resolve(self, batch: Batch, known: KnownFields) -> Column:
         """Clear the way for the readings of a refused batch. Return the positions of those that are stored already."""
@@ -102,71 +102,72 @@ class Conflicts:
 
     async def _commit_repeats(self) -> None:
         repeats, self._repeats = self._repeats, []
-        commits = (self._commit(target, ChangeHandovers.REPEAT, self._writer.name) for target in repeats)
+        commits = (self._commit(change, ChangeHandovers.REPEAT, self._writer.name) for change in repeats)
         for error in await asyncio.gather(*commits, return_exceptions=True):
             if error is not None and not isinstance(error, ConditionFailed):
                 raise error
 
     async def _resolve_series(self, ref: int, batch: Batch, at: Column) -> Column:
         """Resolve the conflict of the batch's readings at `at`. Return the positions of those that are stored."""
-        state, name = self._node.state, self._writer.name
+        state, writer = self._node.state, self._writer.name
         series = state.series_by_ref(ref)
-        obstacle = series and state.obstacle_for(series, name, batch.times[at].min().item())
+        obstacle = series and state.obstacle_for(series, writer, batch.times[at].min().item())
         if series is None or obstacle in (None, Obstacle.HAS_TWIN):
             return at[:0]
         if obstacle is Obstacle.MOVING:
             await self._finish_move(ref)
             return at[:0]
-        writers = state.settings.writers
-        target = ChangeHandovers(sensor=series.names[0], metric=series.names[1], is_text=series.is_text)
+        writers, names, is_text = state.settings.writers, series.names, series.is_text
+        change = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
         handovers = writers.handovers_of(ref).handovers
-        own = handovers[-1] if writers.is_holder(name, ref) else None
+        takeover = handovers[-1] if writers.is_holder(writer, ref) else None
         # A copy of another's readings in a site's twin would be shown twice.
-        share = [] if is_site(name) else writers.share(series, name)
-        overlapping = at[batch.times[at] <= (own.since_unix_nano if own else series.last_time)]
-        if len(overlapping) and await self._are_stored(series.names, series.is_text, batch, overlapping):
+        share = [] if is_site(writer) else writers.share(series, writer)
+        overlapping = at[batch.times[at] <= (takeover.since_unix_nano if takeover else series.last_time)]
+        if len(overlapping) and await self._are_stored(names, is_text, batch, overlapping):
             times = np.unique(batch.times[overlapping])
             is_shared = np.any([(span.first <= times) & (times <= span.last) for span in share], axis=0)
-            if is_site(name) or is_shared.all():
+            if is_site(writer) or is_shared.all():
                 return overlapping
-            before = own.repeated if own and own.HasField("repeated") else None
-            if obstacle is Obstacle.OVERLAPS and await self._has_no_gap(target, times, before):
+            before = takeover.repeated if takeover and takeover.HasField("repeated") else None
+            if obstacle is Obstacle.OVERLAPS and await self._has_no_gap(names, is_text, times, before):
                 # They are left out only at the next try, when no other writer can have changed them since the test.
-                target.repeated.first_unix_nano, target.repeated.last_unix_nano = times[[0, -1]].tolist()
-                self._repeats.append(target)
+                change.repeated.first_unix_nano, change.repeated.last_unix_nano = times[[0, -1]].tolist()
+                self._repeats.append(change)
                 return at[:0]
-        leaver = handovers[-1].writer if obstacle is Obstacle.RETURNS else name
-        if leaver == name and not (own or share):
-            self._writer.new_twins.add((target.sensor, target.metric))
-            _log_twin((target.sensor, target.metric), name)
+        leaver = handovers[-1].writer if obstacle is Obstacle.RETURNS else writer
+        if leaver == writer and not (takeover or share):
+            self._writer.new_twins.add(names)
+            _log_twin(names, writer)
             return at[:0]
         if is_site(leaver):
-            await self._commit(target, ChangeHandovers.LEAVE_WITH_APPENDED, leaver)
-        elif own and own.HasField("first_unix_nano"):
-            await self._commit(target, ChangeHandovers.LEAVE_WITH_ALL, leaver)
+            await self._commit(change, ChangeHandovers.LEAVE_WITH_APPENDED, leaver)
+        elif takeover and takeover.HasField("first_unix_nano"):
+            await self._commit(change, ChangeHandovers.LEAVE_WITH_ALL, leaver)
         else:
-            await self._commit(target, ChangeHandovers.LEAVE, leaver)
+            await self._commit(change, ChangeHandovers.LEAVE, leaver)
         await self._finish_move(ref)
-        if leaver == name:
+        if leaver == writer:
             # If it had no readings to take along, its twin does not exist yet.
-            self._writer.new_twins.add((target.sensor, target.metric))
+            self._writer.new_twins.add(names)
         return at[:0]
 
-    async def _commit(self, target: ChangeHandovers, step: ChangeHandovers.Step, writer: str) -> None:
-        operation = Operation(change_handovers=target, writer=writer)
+    async def _commit(self, change: ChangeHandovers, step: ChangeHandovers.Step, writer: str) -> None:
+        operation = Operation(change_handovers=change, writer=writer)
         operation.change_handovers.step = step
         await self._node.write(operation, deadline_ns=None)
         self.step_count += 1
 
-    async def _has_no_gap(self, target: ChangeHandovers, times: Column, before: ReadingSpan | None) -> bool:
+    async def _has_no_gap(
+        self, names: Series, is_text: bool, times: Column, before: ReadingSpan | None
+    ) -> bool:
         """Return whether these sorted times and those repeated before make one span without any other reading."""
         first, last = times[[0, -1]].tolist()
         spans = [Span(first, last)]
         if before is not None:
             spans = [Span(first, before.first_unix_nano - 1), Span(before.last_unix_nano + 1, last)]
         for span in (span for span in spans if span.first <= span.last):
-            spec = _query((target.sensor, target.metric), target.is_text, span)
-            async with aclosing(await self._node.query(spec)) as result:
+            async with aclosing(await self._node.query(_query(names, is_text, span))) as result:
                 async for chunks in result:
                     if not all(find(chunk.times, times)[1].all() for chunk in chunks):
                         return False
@@ -200,7 +201,7 @@ class Conflicts:
         if series is None or not (leaver := record.leaver):
             return
         names, is_text = series.names, series.is_text
-        target = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
+        change = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
         twin = Field((twin_of(names[0], leaver), names[1]), b"".join(unpack(series.packed_origins).kept[-1:]))
         taken = [Span(span.first_unix_nano, span.last_unix_nano) for span in record.taken]
         is_holder = state.settings.writers.is_holder(leaver, ref)
@@ -216,11 +217,11 @@ class Conflicts:
                     )
                     done = span.last
         except SeriesLimitReached:
-            await self._commit(target, ChangeHandovers.CANCEL, leaver)
+            await self._commit(change, ChangeHandovers.CANCEL, leaver)
             raise
         if since < done:
             await delete_moved(self._node, names, Span(since + 1, done), is_text=is_text, writer=leaver)
-        await self._commit(target, ChangeHandovers.END, leaver)
+        await self._commit(change, ChangeHandovers.END, leaver)
         _log_twin(names, leaver)
 
     async def _copy(self, spec: QuerySpec, twin: Field, mover: str) -> None:
