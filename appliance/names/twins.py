@@ -20,6 +20,10 @@ from appliance.names.spelling import composed
 
 _DATABASE: Final = "db:"
 _SITE: Final = "site:"
+UNNAMED_SITE: Final = _SITE
+"""The writer that forwards without a site's name and without a database."""
+
+_DEFAULT_WRITER: Final = f"{_DATABASE}{DEFAULT_DATABASE}"
 TWIN_GLOB: Final = "@*:*"
 """Matches what follows a sensor's name in those of its twins. `split_twin` tells which matches are twins."""
 
@@ -28,13 +32,18 @@ WRITER_BYTES_MAX: Final = 64
 
 
 @lru_cache(maxsize=256)
-def writer_of(bucket: Bucket, site: str = "") -> str:
-    """Return the name of the writer that a database and retention policy are, or a site that forwards to them."""
+def writer_of(bucket: Bucket, site: str | None = None) -> str:
+    """Return the name of the writer that a database and retention policy are, or a site that forwards to them.
+
+    site: the name of the cluster that forwards, which may be empty, or None for any other program.
+    """
     # A write without a policy goes to the default one, which mostly has this name.
     named = Bucket(bucket.database or DEFAULT_DATABASE, "" if bucket.policy == "autogen" else bucket.policy)
     name = f"{_DATABASE}{named}"
-    if site:
-        name = f"{_SITE}{site}" if named == Bucket(DEFAULT_DATABASE) else f"{_SITE}{site}/{named}"
+    if site is not None and name == _DEFAULT_WRITER:
+        name = f"{_SITE}{site}"
+    elif site:
+        name = f"{_SITE}{site}/{named}"
     return shortened(composed(name).replace("@", "%40"), WRITER_BYTES_MAX)
 
 
@@ -53,6 +62,14 @@ def split_twin(sensor: str) -> tuple[str, str]:
 def is_site(writer: str) -> bool:
     """Return whether a writer is a site. InfluxQL shows its twins beside their originals, and not in their place."""
     return writer.startswith(_SITE)
+
+
+def may_be_unnamed_site(writer: str) -> bool:
+    """Return whether a writer may be the same source as UNNAMED_SITE.
+
+    A site gains a name by an upgrade or by `auto-forward`. Its programs may also move to the cluster that has its copy.
+    """
+    return is_site(writer) or writer == _DEFAULT_WRITER
 
 
 def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> Callable[[str, str], bool]:

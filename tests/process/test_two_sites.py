@@ -6,6 +6,7 @@ from pathlib import Path
 
 import httpx
 
+from tests.process.support.membership import restored
 from tests.process.support.nodes import Node, wait_for
 from tests.process.test_auto_forward import auto_forward, shown
 
@@ -53,3 +54,24 @@ def test_sites_are_kept_apart_get_their_readings_back_and_form_no_circle(tmp_pat
         for back in (south, north):
             assert "circle" in auto_forward(centre, "on", url_of(back), status=5)
         auto_forward(centre, "on", url_of(north), "--sensor", "centre-*")
+
+
+def test_a_site_keeps_its_series_through_auto_forward_and_a_restore(tmp_path: Path) -> None:
+    site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
+
+    def correct(node: Node, value: float) -> None:
+        post(node, f"forecast value={value} {THEN}\nforecast value={value} {THEN + int(value)}")
+        wait_for("the correction", lambda: sum(line.endswith(f",{value}") for line in exported(centre)) == 2)
+        assert exported(centre) == exported(node)
+
+    with site, centre:
+        for node in (site, centre):
+            node.serve()
+        post(site, f"forecast value=1.5 {THEN}")
+        site.command("forward", url_of(centre), "--once")
+        auto_forward(site, "on", url_of(centre), "--interval", "1s")
+        correct(site, 2.5)
+        site.command("backup", str(tmp_path / "site.backup"))
+        site.kill()
+        with restored(tmp_path / "site.backup", tmp_path / "spare" / "data") as spare:
+            correct(spare, 3.5)

@@ -55,8 +55,10 @@ def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
 
 
 def _site_of(request: RequestHead) -> Site | None:
-    header = request.headers.get(FROM_HEADER)
-    return Site.of(header) if header else None
+    if header := request.headers.get(FROM_HEADER):
+        return Site.of(header)
+    # A site of 0.8.0 does not introduce itself, and must keep its series when it upgrades.
+    return Site() if request.headers.get("user-agent", "").startswith("raftberry/0.8.") else None
 
 
 def _bucket_of(request: RequestHead) -> Bucket:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
+from appliance.names.twins import may_be_unnamed_site
 from appliance.times.nanoseconds import DAY_NS, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.row import Series
@@ -22,8 +24,11 @@ SETTLED_AFTER_READINGS: Final = 10_000
 """The number of readings after which it does so too. It bounds what a return has to delete."""
 
 
+@lru_cache(maxsize=256)
 def mark_of(writer: str) -> int:
-    return zlib.crc32(writer.encode()) or 1
+    """Return the number that stands for a writer. It is never 0, and even if the writer may be the unnamed site."""
+    odd = zlib.crc32(writer.encode()) | 1
+    return (odd - 1 or 2) if may_be_unnamed_site(writer) else odd
 
 
 def open_handovers(handovers: Sequence[Handover], series: Series) -> list[Handover]:

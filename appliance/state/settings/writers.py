@@ -23,7 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.names.twins import split_twin, twin_of
+from appliance.names.twins import UNNAMED_SITE, is_site, may_be_unnamed_site, split_twin, twin_of
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.record_format import FORMAT, record_of
 from appliance.state.settings.handovers import mark_of, open_handovers, share_of
@@ -86,10 +86,14 @@ class WriterTable:
         self._guards = np.full(1, TIME_MIN)
         """For each ref, the time after which its holder's readings need no closer look."""
 
-        self.has_twins = False
-        """Whether any writer has ever had a twin."""
+        self._twin_owners: set[str] = set()
+        """The writers that have ever had a twin."""
 
     # Reads
+
+    @property
+    def has_twins(self) -> bool:
+        return bool(self._twin_owners)
 
     def holds_one(self, writer: str, ref: int, time: int) -> bool:
         """Return whether `doubtful` would find nothing for this one reading."""
@@ -130,7 +134,7 @@ class WriterTable:
             return Obstacle.OVERLAPS if opened and first_time <= opened[0].since_unix_nano else None
         if has_twin(table, *series.names, writer):
             return Obstacle.HAS_TWIN
-        if self._is_free(series):
+        if self._is_free(series) or self._is_same_source(table, series, writer):
             return None
         if any(handover.former == mark_of(writer) for handover in opened):
             return Obstacle.RETURNS
@@ -162,6 +166,11 @@ class WriterTable:
                 raise ConditionFailed(f"another database writes series {series.name}: nothing was written")
             if self._is_free(series):
                 claims.append(Claim(ref))
+                continue
+            if self._is_same_source(table, series, writer):
+                # The name stays, or else the next site could take the series from the unnamed one.
+                if writer != UNNAMED_SITE:
+                    claims.append(Claim(ref))
                 continue
             record = self._handed_to(series, writer)
             if record.handovers and not record.handovers[-1].HasField("first_unix_nano"):
@@ -219,7 +228,8 @@ class WriterTable:
         """Load a record of a checkpoint. Raises DecodeError or InvalidArgument."""
         kind, name = key[:1], key[1:]
         if kind == _WRITER:
-            self.has_twins |= WriterRecord.FromString(content).has_twins
+            if WriterRecord.FromString(content).has_twins:
+                self._twin_owners.add(name.decode(errors="replace"))
         elif len(name) != 8 or any(name[:4]):
             raise InvalidArgument("holders", "the record has a wrong number")
         elif kind == _HANDOVERS:
@@ -254,6 +264,17 @@ class WriterTable:
 
     def _is_free(self, series: Series) -> bool:
         return self._holder_of(series.series_ref) == _NO_HOLDER
+
+    def _is_same_source(self, table: SeriesTable, series: Series, writer: str) -> bool:
+        """Return whether a writer and the holder of a series count as its only site, with and without a name."""
+        holder = self._holder_of(series.series_ref)
+        if writer == UNNAMED_SITE:
+            is_pair = holder % 2 == 0
+        else:
+            is_pair = holder == mark_of(UNNAMED_SITE) and may_be_unnamed_site(writer)
+        if not is_pair or self.handovers_of(series.series_ref).handovers:
+            return False
+        return not any(has_twin(table, *series.names, owner) for owner in self._twin_owners if is_site(owner))
 
     def _handed_to(self, series: Series, writer: str) -> Handovers:
         """Return the handovers of a series, with one more unless this writer holds it."""
@@ -293,7 +314,7 @@ class WriterTable:
             self._records.put(_HOLDERS + chunk.to_bytes(8), FORMAT + self._chunk(chunk).tobytes())
 
     def _note_twin(self, writer: str) -> None:
-        self.has_twins = True
+        self._twin_owners.add(writer)
         self._records.put(_WRITER + writer.encode(), record_of(WriterRecord(has_twins=True)))
 
     def _holder_of(self, ref: int) -> int:

@@ -209,7 +209,7 @@ class ReceiverConnection:
         if receiver.authorization:
             self._headers["Authorization"] = receiver.authorization
         if site:
-            self._headers[FROM_HEADER] = site.header()
+            self.introduce(site)
         trusted = None
         if receiver.scheme == "https":
             authority = receiver.authority
@@ -230,6 +230,9 @@ class ReceiverConnection:
         """The ids of the clusters that its readings arrive at, once the receiver has said so."""
 
         self._last_status = 0
+
+    def introduce(self, site: Site) -> None:
+        self._headers[FROM_HEADER] = site.header()
 
     def close(self) -> None:
         """End the connection. The next request makes a new one."""

@@ -8,8 +8,11 @@ import pytest
 
 from appliance.errors import Quarantined
 from appliance.names.origins import FieldType, Origin
+from appliance.names.sites import FROM_HEADER, Site
 from appliance.names.twins import twin_of
+from appliance.node.span_deletes import delete_span
 from appliance.times.nanoseconds import DAY_NS
+from appliance.tsdb.encoding.chunks import Span
 from tests.ingest.line_port import THEN, LinePort
 
 
@@ -63,6 +66,17 @@ async def test_a_renamed_database_that_corrects_keeps_its_history_wherever_that_
     assert await read(port, "old") == {0: 1, 10: 2}
 
 
+@pytest.mark.parametrize("last_deleted", [0, 10])
+async def test_a_database_returns_to_a_series_whose_readings_were_deleted(port, last_deleted):
+    await write(port, "roof", {0: 1})
+    await write(port, "balcony", {10: 2})
+    await delete_span(port.node, "s", "m.w", Span(THEN, THEN + last_deleted), deadline_ns=None)
+    await write(port, "roof", {20: 3})
+    await write(port, "balcony", {20: 4})
+    assert await read(port, "roof") == {20: 3}
+    assert await read(port, "balcony") == ({20: 4} if last_deleted else {10: 2, 20: 4})
+
+
 async def test_a_database_that_returns_after_a_week_reads_its_history(port):
     await write(port, "monthly", {0: 1})
     await write(port, "daily", {1: 2, 8 * DAY_NS: 3})
@@ -99,3 +113,43 @@ async def test_each_database_reads_back_what_it_wrote(port, seed):
         assert step or not port.node.state.settings.writers.has_twins
         for one, its_values in sent.items():
             assert its_values.items() <= (await read(port, one)).items(), (step, one)
+
+
+OLD_RELEASE = {"user-agent": "raftberry/0.8.0"}
+BY_HAND = {FROM_HEADER: Site("1").header()}
+NORTH, SOUTH = ({FROM_HEADER: Site("1", name=name).header()} for name in ("north", "south"))
+
+
+async def forward(port, headers, values):
+    body = "\n".join(f"m,host=s w={value} {THEN + time}" for time, value in values.items())
+    assert (await port.write(body, **headers)).status_code == 204
+
+
+@pytest.mark.parametrize("unnamed", [OLD_RELEASE, BY_HAND])
+@pytest.mark.parametrize("named", [NORTH, {}])
+async def test_a_site_keeps_its_series_with_and_without_its_name(port, unnamed, named):
+    await forward(port, unnamed, {0: 1, 10: 2})
+    await forward(port, named, {20: 3})
+    await forward(port, named, {5: 4, 10: 2.5})
+    await forward(port, unnamed, {20: 3.5, 30: 5})
+    assert not port.node.state.settings.writers.has_twins
+    await forward(port, SOUTH, {30: 99})
+    assert await read(port, "raftberry") == {0: 1, 5: 4, 10: 2.5, 20: 3.5, 30: 5}
+
+
+@pytest.mark.parametrize("others", ["database", "two sites", "a handover"])
+async def test_a_sender_without_a_name_replaces_nothing_of_a_database_or_of_several_sites(port, others):
+    if others == "database":
+        await write(port, "home", {0: 1})
+    else:
+        await forward(port, NORTH, {0: 1})
+        await forward(port, SOUTH, {0 if others == "two sites" else 1: 2})
+    await forward(port, BY_HAND, {0: 99})
+    assert (await read(port, "home"))[0] == 1
+    assert await port.node.readings("s@site:", "m.w") == {THEN: 99}
+
+
+async def test_a_database_replaces_nothing_of_a_sender_without_a_name(port):
+    await forward(port, BY_HAND, {0: 1})
+    await write(port, "home", {0: 99})
+    assert await port.node.readings("s", "m.w") == {THEN: 1}
