@@ -87,7 +87,7 @@ async def delete_moved(node: AnyNode, names: Names, span: Span, *, is_text: bool
     spans = [one for one in spans if (one[0].value_type is TEXT_TYPE) == is_text]
     if not any(is_matched for _, _, is_matched in spans):
         return
-    # The windows go first, because the former holder may write as soon as the readings are gone.
+    # The windows go first, because a repeated call finds them only while the readings are there.
     for info, its_span, is_matched in reversed(spans):
         if is_matched:
             await _delete_with_cut_windows(node, info, span, deadline_ns=None, writer=writer)
