@@ -48,7 +48,8 @@ async def dropouts(
     is_missing = are_dropouts(lengths_ms * MILLISECOND_NS, samples)
     if has_bursts:
         interval_ns = np.median(np.concatenate([np.diff(sample) for sample in samples]))
-        is_missing |= lengths_ms * MILLISECOND_NS >= max(STREAM_NS, OUTAGE_FACTOR * float(interval_ns))
+        lengths_ns = lengths_ms * MILLISECOND_NS
+        is_missing |= (lengths_ns >= STREAM_NS) & (lengths_ns > OUTAGE_FACTOR * interval_ns)
     if cuts_bursts:
         times = np.concatenate((before, (begins * MILLISECOND_NS).astype(np.int64), [following]))
         # Rounding, or a last reading in the future, must not make times fall.

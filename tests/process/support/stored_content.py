@@ -116,6 +116,8 @@ def describe(channel: grpc.Channel) -> dict[str, list[str]]:
     """Return the answers to all lists, each element as the hexadecimal bytes of its message."""
     readings = reading_pb2_grpc.ReadingServiceStub(channel)
     series = [one for answer in readings.ListSeries(reading_pb2.ListSeriesRequest()) for one in answer.series]
+    # Retention took this series from the releases. It comes back at level 19, because its roll-ups are left.
+    series = [one for one in series if one.metric != "gone" or one.reading_count]
     for one in series:
         one.ClearField("size_bytes")  # an estimate
         one.ClearField("roll_up_of")  # follows from the name, and the releases do not send it
