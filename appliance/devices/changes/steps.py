@@ -1,12 +1,14 @@
 """The steps of a device change. Each is a compare-and-set of one alarm, view, price, description or correction.
 
 Invariant: a step is taken only if its object has the state `before`, and undone only if it has the state `after`. So
-steps may be repeated, and they leave what the owner has edited since. Loop thread only.
+steps may be repeated, and they leave what the owner has edited since. A view that has only lost other series
+counts as unedited. Loop thread only.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from typing import Any
 
 from msgspec.structs import replace
@@ -72,7 +74,21 @@ def due_operation(
         return _due_correction(state, wanted_correction, count=0 if is_undo else 1)
     encoded = (step.after, step.before) if is_undo else (step.before, step.after)
     expected, wanted = map(Operation.FromString, encoded)
-    return wanted if _present(state, wanted) == expected else None
+    present = _present(state, wanted)
+    if is_undo and present is not None and present.HasField("change_views"):
+        _drop_departed(present.change_views.set, expected.change_views.set, wanted.change_views.set)
+    return wanted if present == expected else None
+
+
+def _drop_departed(present: ViewRecord, after: ViewRecord, before: ViewRecord) -> None:
+    """Drop from both states of a step the series that it left alone and that the view has lost since.
+
+    Deleting a device takes it out of its views, which is no edit of what the step has changed.
+    """
+    departed = [copy(one) for one in after.series if one in before.series and one not in present.series]
+    for view in (after, before):
+        for one in departed:
+            view.series.remove(one)
 
 
 def _due_correction(state: StateMachine, wanted: Correction, *, count: int) -> Operation | None:
