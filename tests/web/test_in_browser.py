@@ -595,6 +595,7 @@ def test_a_token_is_not_called_unused_while_a_node_is_silent(tour):
         press(page, "Done")
         expect(part(page, "Tokens")).to_contain_text("since it was made, but it may have been used at pi-3.")
         expect(part(page, "Tokens")).not_to_contain_text("all uses")
+        page.unroute_all(behavior="wait")
 
 
 def test_settings_adds_an_mqtt_user(tour):

@@ -21,7 +21,7 @@ from tests.system.browser.chart import figure, route
 from tests.system.browser.connect import row
 from tests.system.browser.login import ROLE
 from tests.system.browser.settings import part
-from tests.system.browser.tour import ONE_EMPTY_NODE, card_of, field, press, sheet, touring
+from tests.system.browser.tour import LOOKS, ONE_EMPTY_NODE, card_of, field, press, sheet, touring
 
 pytestmark = pytest.mark.process
 
@@ -30,6 +30,7 @@ DAY_S = 24 * HOUR_S
 PASSWORD = "hush"
 CALL = """async ([method, request]) =>
   (await import(new URL("call.js", document.scripts[0].src))).call(method, request)"""
+RINGING = """async () => (await import(new URL("call.js", document.scripts[0].src))).get("/api/v1/ringing")"""
 NO_MAJORITY = {"status": 503, "json": {"error": "it reaches no majority", "reason": "NO_LEADER"}}
 
 
@@ -223,7 +224,7 @@ def test_a_chart_that_failed_shows_no_other_span_and_recovers(tour, page):
     expect(page.locator(".plot-head h2")).not_to_be_empty()
     page.route("**/api/v1/chart?*", lambda request: request.abort())
     press(page, "Earlier")
-    expect(page.locator(".chart .error")).to_contain_text("could not be had")
+    expect(page.locator(".chart .error")).to_contain_text("could not be had: the node did not answer")
     expect(page.locator(".plot-head h2")).to_be_empty()
     expect(page.locator(".series-cards")).to_be_empty()
     page.unroute("**/api/v1/chart?*")
@@ -237,6 +238,17 @@ def test_settings_recovers_when_the_majority_is_back(page):
     expect(part(page, "Tokens")).to_contain_text("no majority")
     page.unroute("**/ListTokens")
     expect(part(page, "Tokens")).to_contain_text("Add a token")
+
+
+def test_only_a_change_that_gets_no_answer_is_in_doubt(page):
+    page.route("**/ListLogins", lambda request: request.abort())
+    page.route("**/CreateToken", lambda request: request.abort())
+    go(page, "#/settings")
+    expect(part(page, "Logins").locator(".error")).to_have_text("The node did not answer.")
+    press(page, "Add a token")
+    field(page, "Name").fill("lost")
+    press(page, "Make the token")
+    expect(sheet(page)).to_contain_text("A change may or may not have been made")
 
 
 # Actions
@@ -268,6 +280,22 @@ def test_a_renamed_alarm_stays_muted_and_sends_nothing(tour, page, receiver):
     assert "oven" not in stored(tour)
     history = call(page, "AlarmService/ListAlarms", history=True)["history"]
     assert [event["alarm"] for event in history if event["sensor"] == "oven" and event["notices"]] == ["oven"]
+
+
+def test_home_announces_no_end_of_an_alarm_that_is_renamed(tour, page, receiver):
+    for name in ("grill", "sauna"):
+        fire(tour, page, receiver, name)
+    call(page, "AlarmService/MuteAlarm", name="grill")
+    go(page, "#/home")
+    box = page.get_by_role("region", name="Alarms")
+    expect(box).to_contain_text("grill")
+    (alarm,) = (one for one in page.evaluate(RINGING)["ringing"] if one[0]["name"] == "grill")
+    call(page, "AlarmService/SetAlarm", alarm=alarm[0] | {"name": "barbecue"}, replaces=alarm[0])
+    # Muting lets the page ask again.
+    box.get_by_role("button", name="Mute sauna").click()
+    expect(box.get_by_role("button", name="Unmute sauna")).to_be_visible()
+    expect(box.get_by_role("button", name="Unmute grill")).to_be_visible()
+    expect(page.locator(".home .sr[role=status]")).to_be_empty()
 
 
 def test_the_receiver_of_a_firing_alarm_gets_an_end_when_it_is_edited(tour, page, receiver):
@@ -341,6 +369,53 @@ def test_a_deleted_device_takes_its_views_and_prices_along(tour, page):
     assert [meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]] == ["water"]
 
 
+def test_undoing_a_replacement_restores_a_view_that_has_lost_a_deleted_device(tour, page):
+    heater, old, new = (
+        {"sensor": one, "metric": "energy_wh_total"} for one in ("heater", "oldplug", "newplug")
+    )
+    for meter in (heater, old):
+        write_ago(tour, *meter.values(), {2 * DAY_S: 1, DAY_S: 2})
+        prices = [{"from_date": "2020-01-01", "per_unit": 1}]
+        call(page, "PriceService/SetPrices", meter={**meter, "prices": prices, "currency": "EUR"})
+    write_ago(tour, *new.values(), {HOUR_S: 1, 0: 2})
+    call(page, "ViewService/SetView", view={"name": "Plugs", "series": [heater, old], "period": "day"})
+    replacement = {"old_device": "oldplug", "new_device": "newplug"}
+    call(page, "DeviceChangeService/ReplaceDevice", replacement=replacement)
+    go(page, "#/home?device=heater")
+    press(page, "Delete device")
+    press(page, "Delete")
+    expect(sheet(page)).to_contain_text("no series any more")
+    assert call(page, "ViewService/ListViews", name="Plugs")["views"][0]["series"] == [new]
+    go(page, "#/home?device=newplug")
+    press(page, "Undo")
+    expect(sheet(page)).to_contain_text("Undo this change?")
+    press(page, "Undo")
+    expect(page.get_by_text("Undo this change?")).to_have_count(0)
+    assert call(page, "ViewService/ListViews", name="Plugs")["views"][0]["series"] == [old]
+    priced = {meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]}
+    assert priced & {"heater", "oldplug", "newplug"} == {"oldplug"}
+
+
+@pytest.mark.parametrize("presses_before", [0, 1])
+def test_a_stale_form_does_not_undo_a_change_of_a_rule(page, presses_before):
+    globs = {"sensor": "furnace", "metric": "*"}
+    rule = {**globs, "keep_nano": f"{30 * DAY_S}000000000"}
+    call(page, "PolicyService/SetPolicy", policy={**rule, "roll_ups": [{"width_nano": f"{HOUR_S}000000000"}]})
+    go(page, "#/settings")
+    press(page, "Change furnace/*")
+    field(page, "Keep readings").select_option(label="for 90 days")
+    if presses_before:
+        press(page, "Continue")
+        expect(sheet(page)).to_contain_text("Set this rule?")
+    call(page, "PolicyService/SetPolicy", policy=rule)
+    press(page, "Set it anyway" if presses_before else "Continue")
+    expect(sheet(page)).to_contain_text("changed or removed meanwhile")
+    press(page, "Cancel")
+    shown = part(page, "Keeping readings").locator("li", has_text="furnace/*")
+    expect(shown.locator(".hint")).to_have_text("Kept for 30 days")
+    call(page, "PolicyService/DeletePolicy", **globs)
+
+
 def test_keeping_readings_sets_and_removes_any_roll_up(tour, page):
     def save(*roll_ups: tuple[str, str, str], zone: str) -> None:
         press(page, "Continue")
@@ -389,7 +464,55 @@ def test_an_owner_who_opens_the_link_of_a_display_is_asked_first(tour, page):
     )
 
 
+def test_logins_follow_the_link_of_a_display_and_say_what_their_end_does(tour, page):
+    link = call(page, "LoginService/CreateDisplayLogin", name="Shed")["link"]
+    go(page, "#/settings")
+    shown = part(page, "Logins").locator("li", has_text="Shed")
+    expect(shown).to_contain_text("not opened yet")
+    httpx.post(f"{tour.dev.web(1)}/api/v1/session", json={"link": link.partition("=")[2]}, trust_env=False)
+    expect(shown).to_contain_text("last used")
+    press(page, "End the login of Shed")
+    expect(sheet(page)).to_contain_text("it can go on looking")
+    press(page, "End the login")
+    expect(shown).to_have_count(0)
+    assert httpx.get(f"{tour.dev.web(1)}/api/v1/home", trust_env=False).status_code == 200
+
+
+def test_a_new_token_shows_its_first_use(tour, page):
+    go(page, "#/settings")
+    press(page, "Add a token")
+    field(page, "Name").fill("pump")
+    with page.expect_response("**/CreateToken") as made:
+        press(page, "Make the token")
+    press(page, "Done")
+    shown = part(page, "Tokens").locator("li", has_text="pump")
+    expect(shown).to_contain_text("No use seen")
+    assert write(tour, "flow,sensor=pump value=1", made.value.json()["token"]) == 204
+    expect(shown).to_contain_text("Last used")
+
+
 # Finding one's way
+
+
+def test_the_headings_of_sensors_stand_over_their_cells_on_a_phone(tour, page):
+    write_ago(tour, "cistern", "level", {0: 261.24})
+    go(page, "#/sensors")
+    expect(page.locator("tbody tr").first).to_be_visible()
+    tour.shoot(page, "sensors-desktop")
+    page.set_viewport_size(LOOKS["phone"]["viewport"])
+    try:
+        tour.inspect(page, "sensors-phone")
+        heads, cells = (
+            [one.bounding_box() for one in page.locator(f"{rows} tr").first.locator(".num:visible").all()]
+            for rows in ("thead", "tbody")
+        )
+        assert heads[0]["y"] < heads[1]["y"]
+        for head, cell in zip(heads, cells, strict=True):
+            assert head["x"] + head["width"] == pytest.approx(cell["x"] + cell["width"], abs=1)
+        search = page.get_by_role("searchbox")
+        assert search.evaluate("(one) => ((one.value = one.placeholder), one.scrollWidth <= one.clientWidth)")
+    finally:
+        page.set_viewport_size(LOOKS["desktop"]["viewport"])
 
 
 def test_back_returns_to_the_page_of_sensors_and_the_search_knows_of_hidden_devices(tour, page):

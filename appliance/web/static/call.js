@@ -22,6 +22,9 @@ const NODE_CHANGED = new Error("the page has found another node");
  */
 let held = null;
 
+const NO_ANSWER = "the node did not answer";
+const READING_METHOD = /\/(Get|List|Preview|Query)\w*$/;
+
 class ProxyError extends Error {}
 
 /** A refusal. `reason` is the node's error reason. If a `field` of the request is wrong, `description` says how. */
@@ -75,7 +78,7 @@ export function abandonRequests() {
 async function send(address, options, limit_ms) {
   const request = new AbortController();
   // The timer also bounds the reading of the body.
-  setTimeout(() => request.abort(new Error("the node did not answer")), limit_ms);
+  setTimeout(() => request.abort(new Error(NO_ANSWER)), limit_ms);
   if (held)
     await new Promise((resolve) => {
       held?.add(() => resolve(null));
@@ -85,7 +88,8 @@ async function send(address, options, limit_ms) {
   try {
     return await read(await fetchAsPage(address, { ...options, signal: request.signal }));
   } catch (failure) {
-    throw request.signal.reason ?? failure;
+    // That is how fetch reports a lost connection, in words that differ by browser.
+    throw request.signal.reason ?? (failure instanceof TypeError ? new Error(NO_ANSWER) : failure);
   } finally {
     underWay.delete(request);
   }
@@ -115,7 +119,8 @@ export async function post(path, body) {
   } catch (failure) {
     if (failure instanceof CallError) throw failure;
     const cause = failure instanceof ProxyError ? failure.message : "The node did not answer";
-    throw new CallError(`${cause}. A change may or may not have been made.`, { reason: "NO_ANSWER" });
+    const doubt = READING_METHOD.test(path) ? "" : " A change may or may not have been made.";
+    throw new CallError(`${cause}.${doubt}`, { reason: "NO_ANSWER" });
   }
 }
 

@@ -234,12 +234,13 @@ def looks(tour: Tour) -> None:
 
 def logins(tour: Tour) -> None:
     with tour.owner_page("healthz") as page:
-        # A request that is under way when the login ends is rightly refused. So the Backup card's polling is held,
-        # and the other sections have their answers first.
+        # A request that is under way when the login ends is rightly refused. So all polling is held,
+        # and the sections have their answers first.
         page.route("**/GetBackups", lambda _: None)
         page.goto(f"{tour.dev.web(1)}/#/settings")
         expect(part(page, "Logins")).to_contain_text("This browser")
         expect(page.get_by_text("Loading …")).to_have_count(0)
+        page.route("**/List{Tokens,Logins}", lambda _: None)
         part(page, "Logins").locator("li", has_text="This browser").get_by_role("button").click()
         press(page, "End the login")
         expect(page.locator(".notice")).to_contain_text("sudo raftberry login")

@@ -12,6 +12,7 @@ import {
 } from "../alarms/ringing.js";
 import { distinct, TYPED_DIGITS } from "../digits.js";
 import * as format from "../format.js";
+import { keyOf } from "../series.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 
@@ -79,15 +80,21 @@ export function AlarmBox({ answer, now, onChange }) {
  * @param {RingingAlarms} [answer]
  */
 function useAnnouncement(answer) {
-  const known = useRef(/** @type {Map<string, string> | null} */ (null));
+  const known = useRef(/** @type {Map<string, { title: string, count: number }> | null} */ (null));
   const [said, setSaid] = useState(/** @type {string | null} */ (null));
   useLayoutEffect(() => {
     if (!answer) return;
-    const now = new Map(answer.ringing.map((alarm) => [ringingKey(alarm), alarm[1].wording.title]));
+    // Alarms are counted by their series, because one may be renamed while it rings.
+    /** @type {NonNullable<typeof known.current>} */
+    const now = new Map();
+    for (const [, series] of answer.ringing)
+      now.set(keyOf(series), { title: series.wording.title, count: (now.get(keyOf(series))?.count ?? 0) + 1 });
     const before = known.current ?? now;
     known.current = now;
-    const begun = [...now].filter(([key]) => !before.has(key)).map(([, name]) => `Alarm: ${name}.`);
-    const over = [...before].filter(([key]) => !now.has(key)).map(([, name]) => `Alarm over: ${name}.`);
+    const begun = [...now]
+      .filter(([key, { count }]) => count > (before.get(key)?.count ?? 0))
+      .map(([, { title }]) => `Alarm: ${title}.`);
+    const over = [...before].filter(([key]) => !now.has(key)).map(([, { title }]) => `Alarm over: ${title}.`);
     if (begun.length || over.length) setSaid([...begun, ...over].slice(0, RINGING_SHOWN).join(" "));
   }, [answer]);
   return said;

@@ -123,7 +123,7 @@ export default function SensorsPage({ parameters }) {
   const next = list && offset + PAGE < list.total ? offset + PAGE : null;
   return html`<h1>Sensors</h1>
     <${SearchBar}>
-      <${Search} label="Search" class="grow" placeholder="Part of any name, or a room" first=${q} onSearch=${change} />
+      <${Search} label="Search" class="grow" placeholder="Name or room" first=${q} onSearch=${change} />
       <span>
         <input type="checkbox" id="rollups" checked=${rollups} onChange=${() => change({ rollups: !rollups })} />
         ${" "}<label for="rollups">with roll-ups</label>

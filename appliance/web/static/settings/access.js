@@ -13,6 +13,8 @@ import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 
+// A token that is this new is being typed into its program.
+const NEW_MS = 3600e3;
 const RIGHTS = [
   ["write", "write readings"],
   ["read", "read readings"],
@@ -122,6 +124,7 @@ export const TokensSection = section(
       <${Items} rows=${rows} empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
       <div class="actions"><${ChangeButton} onPress=${askForToken}>Add a token<//></div>`;
   },
+  ({ tokens }) => tokens.some((token) => !token.use && Date.now() - millisecondsOf(token.created_unix_nano) < NEW_MS),
 );
 
 /** @param {Proto.Login} login */
@@ -132,15 +135,18 @@ function describeLogin({ created_unix_nano, last_used_unix_nano }) {
   return `began ${began} · last used ${used}`;
 }
 
-/** @param {Proto.Login} login @param {string} use */
-function loginRow(login, use) {
+/** @param {Proto.Login} login @param {boolean} isLink */
+function loginRow(login, isLink) {
+  const use = isLink ? "its link was not opened yet" : describeLogin(login);
   const isOwn = login.id === session.login_id;
   const name = login.read_only ? login.name : login.browser || login.name;
   const other = [login.name, login.browser].find((each) => each !== name);
   const about = [isOwn && "This browser", other, login.read_only && "only reads", use];
-  const text = isOwn
+  const ending = isOwn
     ? `This browser is logged out. “${loginCommand()}” lets it in again.`
-    : "That browser is logged out at once.";
+    : `That browser ${session.required ? "is logged out" : "loses its login"} at once.`;
+  const stillOpen = session.required ? "" : " But it can go on looking, because this node requires no login for that.";
+  const text = isLink ? "Its link stops working at once." : ending + stillOpen;
   async function end() {
     await call("LoginService/EndLogin", { id: login.id });
     if (isOwn) await refreshSession();
@@ -154,12 +160,10 @@ export const LoginsSection = section(
   "Logins",
   () => call("LoginService/ListLogins"),
   ({ logins, links }) => {
-    const rows = [
-      ...logins.map((login) => loginRow(login, describeLogin(login))),
-      ...links.map((link) => loginRow(link, "its link was not opened yet")),
-    ];
+    const rows = [...logins.map((login) => loginRow(login, false)), ...links.map((link) => loginRow(link, true))];
     return html`<${Items} rows=${rows} />
       <p class="hint">The last use may be up to an hour later than shown. For another browser of an owner, run <code>${loginCommand()}</code> on a node.</p>
       <div class="actions"><${ChangeButton} onPress=${addDisplay}>Add a display<//></div>`;
   },
+  ({ links }) => links.length > 0,
 );

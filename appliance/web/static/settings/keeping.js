@@ -22,6 +22,8 @@ const DAY_NANO = 24n * HOUR_NANO;
 const DROP_STEPS = 64;
 const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String(BigInt(days) * DAY_NANO));
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "", stddev: false };
+const CHANGED_MEANWHILE =
+  "This rule was made, changed or removed meanwhile, so nothing was done. Cancel to see how it is now.";
 
 const blindsAlarm = (/** @type {Forecast} */ { warnings }) => warnings.some(({ code }) => code === "alarm_blinded");
 const isAll = (/** @type {Proto.Policy} */ { sensor, metric }) => sensor === "*" && metric === "*";
@@ -80,10 +82,10 @@ const matchesNothing = ({ series_count, overruling }) => !Number(series_count) &
 
 /**
  * Say what a policy would delete, and resolve to whether it was then set.
- * @param {Proto.Policy} policy @param {Forecast} forecast
+ * @param {Proto.Policy} policy @param {Forecast} forecast @param {() => Promise<void>} refuseStale
  */
-function save(policy, forecast) {
-  const set = () => call("PolicyService/SetPolicy", { policy });
+function save(policy, forecast, refuseStale) {
+  const set = () => refuseStale().then(() => call("PolicyService/SetPolicy", { policy }));
   const { warnings } = forecast;
   const isIdle = matchesNothing(forecast) && !isAll(policy);
   const mayDelete = isLimited(policy) && (isAll(policy) || Number(forecast.series_count) > 0);
@@ -105,7 +107,7 @@ function save(policy, forecast) {
   });
 }
 
-/** Change a policy, or add one. @param {Proto.Policy[]} policies @param {Proto.Policy} [policy] */
+/** Change a policy, or add one. Resolve to whether the list is outdated. @param {Proto.Policy[]} policies @param {Proto.Policy} [policy] */
 async function edit(policies, policy) {
   const first = policy ?? { ...NO_RULE, sensor: "", keep_nano: String(365n * DAY_NANO) };
   const values = {
@@ -115,24 +117,33 @@ async function edit(policies, policy) {
     ...rollUpValues(first),
     stddev: first.stddev || !first.roll_ups.length,
   };
+  let isStale = false;
   /** Refuse a wrong policy while the form is open, and return the step that follows. @param {typeof values} typed */
   async function check(typed) {
     const { sensor, metric, keep, stddev } = typed;
     const rollUps = rollUpsOf(typed, first);
     const asked = { ...first, ...rollUps, keep_nano: keep, stddev: stddev && rollUps.roll_ups.length > 0 };
     if (!policy) Object.assign(asked, { sensor: sensor.trim(), metric: metric.trim() });
-    if (!policy && policies.some((other) => other.sensor === asked.sensor && other.metric === asked.metric))
-      throw new FieldError("metric", "These series have a rule: change that one.");
+    /** @param {Proto.Policy[]} all */
+    const ownIn = (all) => all.find((other) => other.sensor === asked.sensor && other.metric === asked.metric);
+    if (!policy && ownIn(policies)) throw new FieldError("metric", "These series have a rule: change that one.");
+    async function refuseStale() {
+      const present = await call("PolicyService/ListPolicies");
+      if (JSON.stringify(ownIn(present.policies)) === JSON.stringify(ownIn(policies))) return;
+      isStale = true;
+      throw new Error(CHANGED_MEANWHILE);
+    }
+    await refuseStale();
     if (!BigInt(keep) && !asked.roll_ups.length) {
       if (!isAll(asked)) throw new FieldError("keep", "Without averages, a rule needs an end. Choose 100 years.");
       // Without any rule, all readings are kept for ever.
-      return () => !policies.some(isAll) || remove(asked);
+      return () => !policies.some(isAll) || remove(asked, refuseStale);
     }
     const forecast = await call("PolicyService/GetPolicyForecast", { policy: asked });
     const stored = policy || !matchesNothing(forecast) ? [] : await sensorsNamed(asked.sensor);
     if (stored.length && !stored.includes(asked.sensor))
       throw new FieldError("sensor", `This is a display name. Type the stored one: ${stored.slice(0, 3).join(" or ")}`);
-    return () => save(asked, forecast);
+    return () => save(asked, forecast, refuseStale);
   }
   const series = html`<${Field} name="sensor" label="Sensors" required placeholder="zigbee2mqtt/*"
       hint="The stored name, not the display name. * stands for any text." />
@@ -145,14 +156,14 @@ async function edit(policies, policy) {
     <${Checkbox} name="stddev" label="Keep RMS and standard deviation with the averages"
       hint="Vibration, sound and alternating current need them." />
   <//>`);
-  return next?.();
+  return (await next?.()) || isStale;
 }
 
 /** Say what follows without a policy, and resolve to whether it was then removed. @param {Proto.Policy} policy */
-async function remove(policy) {
+async function remove(policy, refuseStale = async () => {}) {
   const { sensor, metric } = policy;
   const forecast = await call("PolicyService/GetPolicyForecast", { policy: { sensor, metric }, deletes: true });
-  const onConfirm = () => call("PolicyService/DeletePolicy", { sensor, metric });
+  const onConfirm = () => refuseStale().then(() => call("PolicyService/DeletePolicy", { sensor, metric }));
   const rules = forecast.successors
     .map((successor) => `${nameOf(successor)}: ${describe(successor).toLowerCase()}`)
     .join(". ");

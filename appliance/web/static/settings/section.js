@@ -8,17 +8,22 @@ import { warningsOf } from "../ui/warnings.js";
 
 /** @import { Children } from "../ui/preact.js" */
 
+const AWAITED_EVERY_MS = 3000;
+
 /** The function that reloads the list in which a button stands. */
 export const Reloading = createContext(async () => {});
 
 /**
  * Return the component of a section. It asks the node by itself, so one that fails leaves the others.
  * @template T @param {string} title @param {() => Promise<T>} ask @param {(answer: T) => Children} show
+ * @param {(answer: T) => boolean} [isAwaiting] whether it shows what has not happened yet, and so keeps asking
  */
-export const section = (title, ask, show) =>
+export const section = (title, ask, show, isAwaiting) =>
   function Section() {
     const card = useRef(/** @type {HTMLElement | null} */ (null));
-    const { answer, error, reload } = useAnswer(ask);
+    const { answer, error, reload } = useAnswer(ask, [], {
+      every_ms: (last) => (last && isAwaiting?.(last) ? AWAITED_EVERY_MS : 0),
+    });
     function renew() {
       // The button that has the keyboard's focus may be gone afterwards.
       if (card.current?.contains(document.activeElement)) card.current.focus({ preventScroll: true });
