@@ -638,7 +638,7 @@ def test_settings_says_that_a_longer_pattern_keeps_its_series(tour):
         page.get_by_label("Sensors").fill("icebox")
         press(page, "Continue")
         expect(page.get_by_role("dialog")).to_contain_text(
-            "1 series follows the policy */coldness, which keeps readings for 100 years"
+            "1 series also follows the policy */coldness, which keeps readings for 100 years"
         )
         expect(page.get_by_role("dialog")).not_to_contain_text("display names")
     tour.command("policy", "delete", "*/coldness")

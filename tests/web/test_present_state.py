@@ -282,9 +282,25 @@ def test_a_renamed_alarm_stays_muted_and_sends_nothing(tour, page, receiver):
     assert [event["alarm"] for event in history if event["sensor"] == "oven" and event["notices"]] == ["oven"]
 
 
-def test_home_announces_no_end_of_an_alarm_that_is_renamed(tour, page, receiver):
+def test_the_receiver_of_a_firing_alarm_gets_an_end_when_it_is_edited(tour, page, receiver):
+    fire(tour, page, receiver, "kiln")
+    press(page, "Edit kiln")
+    field(page, "Limit").fill("50")
+    press(page, "Save")
+    expect(card(page, "kiln").locator(".pill")).to_have_text("Quiet")
+    wait_for("the end", lambda: any("kiln" in one and '"ringing": false' in one for one in receiver.messages))
+
+
+def test_home_announces_no_end_of_an_alarm_that_is_renamed(tour, page):
     for name in ("grill", "sauna"):
-        fire(tour, page, receiver, name)
+        call(
+            page, "AlarmService/SetAlarm", alarm={"name": name, "sensor": name, "metric": "heat", "above": 5}
+        )
+        write_ago(tour, name, "heat", {0: 9})
+    wait_for(
+        "both alarms",
+        lambda: {"grill", "sauna"} <= {one["name"] for one, _ in page.evaluate(RINGING)["ringing"]},
+    )
     call(page, "AlarmService/MuteAlarm", name="grill")
     go(page, "#/home")
     box = page.get_by_role("region", name="Alarms")
@@ -296,15 +312,6 @@ def test_home_announces_no_end_of_an_alarm_that_is_renamed(tour, page, receiver)
     expect(box.get_by_role("button", name="Unmute sauna")).to_be_visible()
     expect(box.get_by_role("button", name="Unmute grill")).to_be_visible()
     expect(page.locator(".home .sr[role=status]")).to_be_empty()
-
-
-def test_the_receiver_of_a_firing_alarm_gets_an_end_when_it_is_edited(tour, page, receiver):
-    fire(tour, page, receiver, "kiln")
-    press(page, "Edit kiln")
-    field(page, "Limit").fill("50")
-    press(page, "Save")
-    expect(card(page, "kiln").locator(".pill")).to_have_text("Quiet")
-    wait_for("the end", lambda: any("kiln" in one and '"ringing": false' in one for one in receiver.messages))
 
 
 def test_a_stale_form_neither_replaces_an_alarm_nor_brings_one_back(tour, page):
