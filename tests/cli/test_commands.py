@@ -120,7 +120,7 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
     changing = {each.descriptor.name for each in methods.METHODS if not each.is_read}
     assert changing == {
         *("ReplaceDevice", "ApplyDeviceChange", "UndoDeviceChange"),
-        *("AddCorrection", "DeleteCorrection", "SetDatabase", "AddOrigins"),
+        *("AddCorrection", "DeleteCorrection", "SetDatabase", "AddOrigins", "Transact"),
         *("SetView", "DeleteView", "SetPrices", "CreateDisplayLogin"),
         *("Write", "StreamWrite", "SetSeries", "DeleteSeries", "DeleteReadings", "Put", "Delete", "Set"),
         *(

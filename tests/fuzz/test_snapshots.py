@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -95,18 +96,21 @@ def _break(chunks: list[peer_pb2.SnapshotChunk], place: int, fault: str) -> None
         chunks[place].checksum ^= 1
 
 
-def test_a_complete_snapshot_is_installed_and_acknowledged() -> None:
+@pytest.mark.parametrize("repeated_place", [-1, 1], ids=["once", "a chunk twice"])
+def test_a_complete_snapshot_is_installed_and_acknowledged(repeated_place: int) -> None:
     with cluster() as three:
         leader = three.elect()
         target = three.followers[0]
         where = beyond(target)
-        replies = deliver(three, leader, target, chunks_of(STREAM, **where))
+        chunks = chunks_of(STREAM, **where)
+        _break(chunks, repeated_place, "repeat")
+        replies = deliver(three, leader, target, chunks)
         assert replies[-1].installed
         assert target.core.state.position.index == where["index"]
 
 
 def test_a_broken_transfer_changes_nothing_and_is_not_acknowledged() -> None:
-    for fault in ("drop", "repeat", "offset", "checksum"):
+    for fault in ("drop", "offset", "checksum"):
         with cluster() as three:
             leader = three.elect()
             target = three.followers[0]
@@ -115,7 +119,8 @@ def test_a_broken_transfer_changes_nothing_and_is_not_acknowledged() -> None:
             _break(chunks, 1, fault)
             replies = deliver(three, leader, target, chunks)
             assert not any(reply.installed for reply in replies), fault
-            assert any(reply.failed for reply in replies), fault
+            # After a gap, the transfer waits for its sender to resume.
+            assert any(reply.failed for reply in replies) is (fault == "checksum"), fault
             assert target.core.state.position == position, fault
 
 
