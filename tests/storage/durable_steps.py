@@ -11,7 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from appliance.daemon.joining import Intent, write_intent
-from appliance.host.whole_file import whole_file
+from appliance.host.whole_file import sync_file, whole_file
 from appliance.ingest.wired import carried
 from appliance.limits import KIB, MIB
 from appliance.model import ClusterId, HardState, MemberId, Position
@@ -118,6 +118,7 @@ def backups(root: Path) -> Iterator[str]:
         content = b"".join(encode_backup(BackupHeader(cluster_id=7, index=1), reader))
     with whole_file(root / "backup") as file:
         file.write(content)
+        sync_file(file)
     yield "a backup or an export"
     node = NewNode("b", "m", "b:7441", lambda: 9, ClusterId, lambda *_: "")
     restore(BackupReader(io.BytesIO(content)), root / "data", node, set_aside=discarded_name(MemberId(9)))

@@ -58,9 +58,7 @@ def test_overwrites_drops_and_restarts_may_come_between_moves(
             case _:
                 node.restart()
         for _ in range(random.randrange(4)):
-            step = node.state.summarize_some(
-                node.store.snapshot(), position or BackfillPosition(), node.state.feature_level
-            )
+            step = node.state.summarize_some(node.store.snapshot(), position or BackfillPosition())
             position = step.following
             if step.changes:
                 node.store.commit(step.changes)
