@@ -24,7 +24,7 @@ from appliance.replication.membership import catch_up
 from appliance.replication.retention import watched_roll_ups
 from appliance.replication.space import log_limits, log_sizes
 from appliance.replication.upkeep.housekeeping import Housekeeping
-from appliance.replication.writes import forwarding, next_entry, proposals
+from appliance.replication.writes import follower_proposals, next_entry, proposals
 from appliance.state import small_writes
 from appliance.state.alarms import instances, meter_window
 from appliance.state.retention import clock as retention_clock
@@ -48,7 +48,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (log, "LOG_SLICE_ENTRIES_MAX", (5,)),
     (log, "LOG_SLICE_BYTES_MAX", (1_200,)),
     (proposals, "PROPOSALS_PENDING_MAX", (40, 200)),
-    (forwarding, "PROPOSALS_PENDING_MAX", (30, 150)),
+    (follower_proposals, "PROPOSALS_PENDING_MAX", (30, 150)),
     (stats, "GROUP_BITS", (0, 2, GROUP_BITS)),
     (cast(FunctionType, FrozenStats.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_STEP,))),
     (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (CAPTURED_PER_STEP,))),

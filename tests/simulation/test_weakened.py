@@ -14,7 +14,7 @@ from appliance.model import MemberId
 from appliance.node.status.waiting_writes import waiting_problem
 from appliance.replication.membership.handover import Handover
 from appliance.replication.upkeep.backpressure import Backpressure
-from appliance.replication.writes import forwarding
+from appliance.replication.writes import follower_proposals
 from appliance.replication.writes.write_path import WritePath
 from appliance.state import StateOptions
 from appliance.state.settings.operations import set_broker
@@ -380,7 +380,7 @@ def test_callers_that_give_up_early_and_try_again_make_a_problem_until_one_succe
 def test_refusals_of_a_leader_with_a_full_queue_are_a_problem_until_the_retries_end() -> None:
     with led_stage() as s:
         follower = s.nodes[1]
-        s.patch.setattr(forwarding, "PROPOSALS_PENDING_MAX", 0)
+        s.patch.setattr(follower_proposals, "PROPOSALS_PENDING_MAX", 0)
         for _ in range(3):
             assert not waiting_problem(process_of(follower).core)
             s.put(follower)

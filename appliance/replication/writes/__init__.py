@@ -1,1 +1,1 @@
-"""The path of a write through a node: queue, batch, forwarding, answer."""
+"""The path of a write through a node: queue, batch, pass to the leader, answer."""

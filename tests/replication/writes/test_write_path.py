@@ -4,7 +4,7 @@ import pytest
 
 from appliance.errors import Overloaded
 from appliance.model import DEFLATED, REGULAR
-from appliance.replication.writes import forwarding, next_entry, proposals
+from appliance.replication.writes import follower_proposals, next_entry, proposals
 from appliance.replication.writes.next_entry import BULK_BYTES
 from appliance.state import OperationResult
 from appliance.state.alarms.operations import close_notices
@@ -36,7 +36,7 @@ def test_of_large_writes_in_a_flood_only_some_are_deflated():
 
 def test_the_report_of_a_sent_notification_passes_full_queues(monkeypatch):
     monkeypatch.setattr(proposals, "PROPOSALS_PENDING_MAX", 8)
-    monkeypatch.setattr(forwarding, "PROPOSALS_PENDING_MAX", 4)
+    monkeypatch.setattr(follower_proposals, "PROPOSALS_PENDING_MAX", 4)
     monkeypatch.setattr(next_entry, "ENTRY_OPERATIONS_MAX", 1)
     with cluster() as made:
         leader = made.elect()

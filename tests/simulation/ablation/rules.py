@@ -18,7 +18,7 @@ from appliance.consensus.reads import Reads
 from appliance.model import Entry
 from appliance.replication.core import NodeCore
 from appliance.replication.membership.changes import Changes
-from appliance.replication.writes.forwarding import ForwardQueue
+from appliance.replication.writes.follower_proposals import FollowerProposals
 from appliance.replication.writes.proposals import Proposals
 from appliance.state.membership import DemoteMember
 from tests.simulation.ablation.callers import remove
@@ -237,7 +237,7 @@ def retry_after_snapshot(patch: Patch) -> None:
 
 
 def forward_taken_twice(patch: Patch) -> None:
-    mutate(patch, ForwardQueue, "put", "self.has_taken(member, frame.boot_count, request)", "False")
+    mutate(patch, FollowerProposals, "put", "self.has_taken(member, frame.boot_count, request)", "False")
 
 
 def a_forward_is_repeated_on_a_new_link() -> None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from appliance.limits import PROPOSALS_PENDING_MAX
 from appliance.model import MemberId
-from appliance.replication.writes.forwarding import ForwardQueue
+from appliance.replication.writes.follower_proposals import FollowerProposals
 from raftberry.internal.v1 import peer_pb2
 
 PEER = MemberId(3)
@@ -26,28 +26,28 @@ def forward(term: int, *requests: int, boot: int = 1) -> peer_pb2.Frame:
     return peer_pb2.Frame(from_member=PEER, boot_count=boot, term=term, forward=body)
 
 
-def drain(queue: ForwardQueue, term: int) -> list[bytes]:
+def drain(queue: FollowerProposals, term: int) -> list[bytes]:
     taken = []
     queue.fill(SimpleNamespace(has_capacity=lambda _: True, add=taken.append), term)
     return taken
 
 
 def test_a_forwarded_operation_is_taken_once_per_boot_and_number() -> None:
-    queue = ForwardQueue(Refusals())
+    queue = FollowerProposals(Refusals())
     queue.put(PEER, forward(2, 1, 2), no_room="")
     queue.put(PEER, forward(2, 1, 2, 3), no_room="")
     assert drain(queue, 2) == [b"\1", b"\2", b"\3"]
 
 
 def test_operation_numbers_start_again_after_a_new_boot() -> None:
-    queue = ForwardQueue(Refusals())
+    queue = FollowerProposals(Refusals())
     queue.put(PEER, forward(2, 5), no_room="")
     queue.put(PEER, forward(2, 1, boot=2), no_room="")
     assert drain(queue, 2) == [b"\5", b"\1"]
 
 
 def test_an_operation_forwarded_in_an_earlier_term_is_never_proposed() -> None:
-    queue = ForwardQueue(Refusals())
+    queue = FollowerProposals(Refusals())
     queue.put(PEER, forward(2, 1), no_room="")
     assert drain(queue, 3) == []
     queue.entered_term(3)
@@ -57,7 +57,7 @@ def test_an_operation_forwarded_in_an_earlier_term_is_never_proposed() -> None:
 
 def test_numbers_taken_in_an_earlier_term_are_remembered() -> None:
     """Numbers only rise. The log may hold the operation, so the sender must not be told that it does not."""
-    queue = ForwardQueue(Refusals())
+    queue = FollowerProposals(Refusals())
     queue.put(PEER, forward(2, 1, 2), no_room="")
     queue.entered_term(3)
     assert [queue.has_taken(PEER, 1, number) for number in (1, 2, 3)] == [True, True, False]
@@ -66,6 +66,6 @@ def test_numbers_taken_in_an_earlier_term_are_remembered() -> None:
 
 def test_a_full_queue_names_the_numbers_that_it_refuses() -> None:
     refusals = Refusals()
-    queue = ForwardQueue(refusals)
+    queue = FollowerProposals(refusals)
     queue.put(PEER, forward(2, *range(1, PROPOSALS_PENDING_MAX + 3)), no_room="")
     assert refusals.seen == [([PROPOSALS_PENDING_MAX + 1, PROPOSALS_PENDING_MAX + 2], True)]

@@ -25,7 +25,7 @@ class Refuse(Protocol):
     ) -> None: ...
 
 
-class ForwardQueue:
+class FollowerProposals:
     def __init__(self, refuse: Refuse) -> None:
         self._refuse = refuse
         self._queue: deque[bytes] = deque()
