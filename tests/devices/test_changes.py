@@ -153,6 +153,19 @@ async def test_a_preview_and_a_repetition_change_nothing(house):
     assert not any(pair.reason for pair in again.plan.pairs)
 
 
+async def test_a_renamed_series_keeps_two_equal_conversions_that_are_stored(house):
+    await send_each(house, announcement("Wh"), (PLUG, {"energy": 5000}))
+    for _ in range(2):
+        await house.node.commit(
+            add_correction(Correction(PLUG, "energy", CorrectionKind.CONVERT, factor=1.0, offset=1.0))
+        )
+    topic, config = announcement("Wh")
+    renamed = config | {"stat_t": "zigbee2mqtt/B", "dev": {"ids": "0xabc", "name": "B"}}
+    await send_each(house, (topic, renamed), ("zigbee2mqtt/B", {"energy": 5100}))
+    await house.call(APPLY_DEVICE_CHANGE, id=1)
+    assert await values_of(house.node, "zigbee2mqtt/B", "energy") == [5002, 5102]
+
+
 async def test_a_replacement_can_be_finished_or_undone_after_an_interruption(house):
     await two_plugs(house)
     await house.node.commit(add_correction(Correction(RELAY, "power", CorrectionKind.RANGE, min=0.0)))
