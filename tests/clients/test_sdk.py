@@ -551,8 +551,6 @@ def test_sigterm_sends_the_last_readings_without_an_interval_or_a_spool(node):
 @pytest.mark.parametrize("fault", ["cat /dev/zero > disk/log", "mount -o remount,ro disk"])
 def test_a_full_or_read_only_disk_gives_up_its_spool_and_stops_no_client(node, tmp_path, fault):
     apart = ["unshare", "--map-root-user", "--mount"]
-    if subprocess.run([*apart, "true"], check=False).returncode:
-        pytest.skip("no right to make a namespace for a small disk")
     program = f"""if True:
         import os, raftberry_grpc
         assert os.system("mkdir disk && mount -t tmpfs -o size=2m disk disk") == 0

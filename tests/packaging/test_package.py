@@ -135,6 +135,7 @@ def test_a_version_that_cannot_read_the_data_is_refused(
         assert "let this node join again" in said
 
 
+@pytest.mark.slow
 def test_purge_empties_a_disk_that_is_mounted_for_the_readings() -> None:
     """The script removes fixed paths, so it runs in its own mount namespace."""
     steps = """
