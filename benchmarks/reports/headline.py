@@ -10,7 +10,7 @@ from benchmarks.reports import charts, markdown
 from benchmarks.reports import publish as pages
 from benchmarks.reports.goals import OURS
 
-PAGES: Final = (pages.ROOT / "README.md", pages.PAGE, pages.FULL)
+PAGES: Final = (pages.PAGE, pages.FULL)
 
 PICTURE: Final = "![Messages of sensors per second](../docs/pictures/performance-sensors.svg)"
 

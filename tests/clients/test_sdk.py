@@ -101,7 +101,7 @@ def test_the_examples_of_the_manual_run(client, node, monkeypatch, capsys):
         # Those name other machines, or never end.
         if not any(word in example for word in ("pi-1.local", ".watch", "while lock.is_held")):
             exec(example, dict(given))
-    assert "value=3.1" in capsys.readouterr().out
+    assert " 3.1\n" in capsys.readouterr().out
     assert client.get("pump/limit").value == b"5"
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.system.house.page import GETTING_STARTED, is_as_shown, steps_of
+from tests.system.house.page import GETTING_STARTED, first_program, is_as_shown, steps_of
 
 
 def test_two_commands_on_each_pi_lead_to_the_alarm_and_every_command_is_typed() -> None:
     page = GETTING_STARTED.read_text("utf-8")
     steps = list(steps_of(page))
-    program = steps.pop(3)
     assert [(command.host, command.text.split()[2]) for step in steps for command in step.commands] == [
         ("pi-1", "install"),
         ("pi-1", "login"),
@@ -19,8 +18,14 @@ def test_two_commands_on_each_pi_lead_to_the_alarm_and_every_command_is_typed() 
         ("pi-3", "install"),
         ("pi-3", "join"),
     ]
-    assert 6 + len(program.commands) == page.count(":~ $ ")
-    assert list(program.programs) == ["greenhouse.py"]
+    assert page.count(":~ $ ") == 6
+
+
+def test_the_walk_finds_the_first_program_of_the_python_guide() -> None:
+    make_token, program, run = first_program()
+    assert make_token.text.startswith("sudo raftberry token create")
+    assert "client.write(" in program
+    assert (run.text.split()[-1], run.expected) == ("first.py", ("bar 3.1", "starts 7.0"))
 
 
 @pytest.mark.parametrize(

@@ -16,9 +16,7 @@ def typed(machine, command):
 
 def main(packages):
     text = (ROOT / "README.md").read_text("utf-8").partition("\n## Install it\n")[2]
-    before, program, after = re.split(r"(?m)^```.*\n", text)
-    build, *installation = re.findall(r"(?m)^    (.*)", before)
-    sensor, latest, invite, login = re.findall(r"(?m)^    (.*)", after)
+    build, *installation, write, latest, invite, login = re.findall(r"(?m)^    (.*)", text)
     assert build == "sudo script/build-deb", "the packages were built by another command"
     with House("readme", PIS) as house:
         first, *others = house.boot(*PIS)
@@ -28,17 +26,16 @@ def main(packages):
             (folder / "raftberry_0.1.0_riscv64.deb").write_text("left by another build")
             for package in packages:
                 shutil.copy(package, folder)
-            pi.write(f"/home/pi/{re.search(r'as `(.*)`:', before)[1]}", program)
             for command in installation:
                 typed(pi, command)
-        assert typed(first, sensor) == "on disk: True"
+        typed(first, write)
         assert re.search(r"pump +bar .*3\.1", typed(first, latest))
         join = re.search(r"sudo raftberry join \S+ rbj1_\S+", typed(first, invite))[0]
         for pi in others:
             typed(pi, join)
         assert "/#login=" in typed(first, login)
         house.cut_power(first.name)
-        assert typed(others[0], sensor) == "on disk: True"
+        typed(others[0], write)
         assert [row["value"] for row in others[1].rows("query", "pump", "bar")] == [3.1, 3.1]
 
 

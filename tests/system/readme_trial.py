@@ -44,6 +44,18 @@ class Terminal:
             trial.wait()
         assert trial.returncode == 0
 
+    @contextmanager
+    def running(self, line: str, screen: Path) -> Iterator[subprocess.Popen[bytes]]:
+        command = ["bash", "-ec", f". .venv/bin/activate; exec {line}"]
+        with (
+            screen.open("w") as file,
+            subprocess.Popen(command, cwd=self._clone, env=self._environment, stdout=file) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.terminate()
+
     def type(self, *lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         command = ["bash", "-ec", "\n".join(lines)]
         done = subprocess.run(
@@ -62,6 +74,19 @@ class Terminal:
         rows = json.loads(self.type(".venv/bin/raftberry status -o json", check=False).stdout or "[]")
         roles = sorted(row["role"] for row in rows if row.get("has_quorum"))
         return roles == ["follower", "follower", "leader"]
+
+
+def try_the_lock(terminal: Terminal, home: Path) -> None:
+    """Run the README's line twice. The second program begins only when the first has ended."""
+    (line,) = re.findall(r"(?m)^    (raftberry kv lock .*)", (ROOT / "README.md").read_text("utf-8"))
+    first, second = home / "first", home / "second"
+    with terminal.running(line, first) as holder:
+        wait_for("the first program", first.read_text)
+        with terminal.running(line, second):
+            wait_for("five more dates", lambda: len(first.read_text().splitlines()) > 5)
+            assert not second.read_text()
+            holder.terminate()
+            wait_for("the second program", second.read_text)
 
 
 def try_with(leader: str, home: Path) -> None:
@@ -89,6 +114,8 @@ def try_with(leader: str, home: Path) -> None:
             "its catch-up",
             lambda: [row["value"] for row in json.loads(terminal.type(own_copy).stdout)] == [1999],
         )
+
+        try_the_lock(terminal, home)
 
         os.kill(int(processes[leader]), signal.SIGKILL)
         new_process = rf"(?m)^{leader}  process (?!{processes[leader]} )\d+"

@@ -9,10 +9,12 @@ from typing import Final
 
 from msgspec import Struct
 
+from tests.docs.pages import code_of
 from tests.process.support.nodes import ROOT
 from tests.system.house.house import House
 
 GETTING_STARTED: Final = ROOT / "docs/start/getting-started.md"
+PYTHON_GUIDE: Final = ROOT / "docs/write/python.md"
 
 LEFT_OUT: Final = "…"
 """A line of the page that stands for any lines of output."""
@@ -51,13 +53,22 @@ def steps_of(page: str) -> Iterator[Step]:
         commands, programs = [], {}
         for language, block in _BLOCK.findall(text):
             if language == "console":
-                commands += [
-                    Command(host, typed, tuple(output.splitlines()))
-                    for host, typed, output in _COMMAND.findall(block)
-                ]
+                commands += _commands_of(block)
             else:
                 programs[block.splitlines()[0].removeprefix("# ")] = block
         yield Step(title, tuple(commands), programs)
+
+
+def first_program() -> tuple[Command, str, Command]:
+    """Return the Python guide's command for a token, its first program, and the command that runs it."""
+    token, program, run, *_ = (code.text for code in code_of(PYTHON_GUIDE.read_text("utf-8")))
+    return _commands_of(token)[0], program, _commands_of(run)[0]
+
+
+def _commands_of(block: str) -> list[Command]:
+    return [
+        Command(host, typed, tuple(output.splitlines())) for host, typed, output in _COMMAND.findall(block)
+    ]
 
 
 def plain(line: str) -> str:

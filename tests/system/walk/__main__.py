@@ -18,7 +18,16 @@ from tests.host.fake_sys import PROBE, w1_slave
 from tests.system.browser.tour import card_of, field
 from tests.system.house.house import PIS, House
 from tests.system.house.machines import NETWORK, token_in, wait_until
-from tests.system.house.page import GETTING_STARTED, LEFT_OUT, Command, Step, follow, plain, steps_of
+from tests.system.house.page import (
+    GETTING_STARTED,
+    LEFT_OUT,
+    Command,
+    Step,
+    first_program,
+    follow,
+    plain,
+    steps_of,
+)
 from tests.system.house.phone import Phone
 from tests.system.walk import pins
 
@@ -74,16 +83,13 @@ class Walk:
             "pi-2 carries its readings", lambda: carried.search(self._house.machines["pi-2"].sh(*journal))
         )
 
-    def write_a_program(self, step: Step) -> None:
-        token = ""
-        for command in step.commands:
-            for path, text in step.programs.items():
-                if path in command.text:
-                    self._house.machines[command.host].write(f"/home/pi/{path}", text)
-            lines = self._type(command, command.text.replace("rbt1_…", token))
-            token = token or token_in("\n".join(lines))
+    def write_a_program(self, _step: Step) -> None:
+        make_token, program, run = first_program()
+        token = token_in("\n".join(self._type(make_token)))
+        self._house.machines["pi-2"].write(f"/home/pi/{run.text.split()[-1]}", program)
+        self._type(Command("pi-2", run.text, run.expected), run.text.replace("rbt1_…", token))
         self._phone.go("Home")
-        expect(card_of(self._page, "greenhouse")).to_contain_text("21.5")
+        expect(card_of(self._page, "pump")).to_contain_text("3.1")
 
     def connect(self, _step: Step) -> None:
         phone, page = self._phone, self._page
@@ -101,7 +107,8 @@ class Walk:
             for row in self._house.machines["pi-2"].rows("latest")
         }
         assert stored == {
-            ("greenhouse", "temperature"): 21.5,
+            ("pump", "bar"): 3.1,
+            ("pump", "starts"): 7,
             (f"wired/{PROBE}", "temperature"): -18.5,
             ("wired/pi-2/bh1750-1-23", "illuminance"): 250,
             ("wired/pi-2/bme280-1-76", "humidity"): 48.25,
