@@ -71,7 +71,11 @@ class BeginLap(Struct, frozen=True):
 
 
 class CloseLap(Struct, frozen=True):
-    """Record that no page of this lap is ever written. The record has no effect on a later lap."""
+    """Record that no page of this lap is ever written. The record has no effect on a later lap.
+
+    Every release begins a lap of its own before it writes a page. So even one that does not know this record cannot
+    make it untrue.
+    """
 
     lap: int
 

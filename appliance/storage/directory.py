@@ -299,7 +299,7 @@ class DataDirectory:
     def move(self, machine_id: str, cluster_id: ClusterId) -> None:
         """Store a new machine id and a new cluster id in one write, for a disk that was moved.
 
-        The old cluster is not notified.
+        So a power cut cannot leave the old cluster id on the new machine. The old cluster is not notified.
         """
         self._write_identity(
             replace(

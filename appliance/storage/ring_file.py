@@ -131,7 +131,10 @@ class RingFile:
 
 
 def _open_direct(path: Path, mode: str) -> FileIO:
-    """Open a file with O_DIRECT, or with the page cache if the file system refuses that."""
+    """Open a file with O_DIRECT, or with the page cache if the file system refuses that.
+
+    The page cache may write a whole folio or kernel page for each page of the ring.
+    """
     file = FileIO(path, mode)
     with suppress(OSError):
         fcntl.fcntl(file, fcntl.F_SETFL, os.O_DIRECT)

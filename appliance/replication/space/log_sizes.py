@@ -11,7 +11,7 @@ from bisect import bisect_right
 from appliance.limits import KIB
 
 BUCKET_BYTES = 256 * KIB
-"""The granularity of trimming. Smaller buckets would cost more memory and more trims."""
+"""The granularity of trimming. Smaller buckets would cost more memory, and more trims that drain the ring."""
 
 ENTRY_OVERHEAD = 64
 """Key, checksum and page overhead of an entry."""

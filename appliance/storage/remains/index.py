@@ -28,6 +28,8 @@ class _Table:
     """A table of locations, in a nameless file in the folder `scratch`, or without one in memory.
 
     It ends with its last reference. Every use may raise StorageFailed.
+
+    A node that reads its own remains passes no folder, since its disk may be failing.
     """
 
     def __init__(self, scratch: Path | None, primary_key: str) -> None:
