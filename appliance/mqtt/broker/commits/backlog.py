@@ -61,16 +61,15 @@ class Change(Struct, eq=False):
 
     body: bytes
     item_number: int
+    weight: int = 1
     """The number of stored records that applying it touches."""
 
-    weight: int = 1
+    key: bytes = b""
     """The key of the record that it sets or deletes. Empty if it cannot replace another change."""
 
-    key: bytes = b""
     is_delete: bool = False
-    """The earlier change of the same record, if that could not be replaced."""
-
     previous: Change | None = None
+    """The earlier change of the same record, if that could not be replaced."""
 
 
 class BacklogItem(Struct, eq=False):

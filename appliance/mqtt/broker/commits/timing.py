@@ -27,6 +27,8 @@ COMMITS_AVERAGED: Final = 8
 
 class CommitTiming:
     def __init__(self) -> None:
+        # Without a wait for the publishers of the last operation, they would split into two groups that alternate, at
+        # twice the commits.
         self._batching = Batching()
         self.add_awaited = self._batching.add
         self._commit_ns = COMMIT_NS_FIRST

@@ -117,6 +117,9 @@ def _causing_shortage(usages: dict[ClientSession, int], limit: int) -> list[Clie
     """Return the eviction candidates: the large sessions of the user whose large sessions use most of the limit.
 
     The smallest sessions, up to a quarter of the limit together, are spared.
+
+    So a client that restarts does not pay for a slow or greedy one. To spare all that left recently would not do,
+    because a script can fill the queues in seconds.
     """
     sizes = sorted(usages.values())
     sums = zip(sizes, accumulate(sizes), strict=True)

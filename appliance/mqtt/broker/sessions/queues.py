@@ -134,6 +134,7 @@ class Queues:
                 if delivery.qos or session.client is not None:
                     self._counts.refuse(Refusal.QUEUE, session.client_id, delivery.message.topic)
                 return
+            # Otherwise many clients that leave together would queue their wills for each other.
             if session.client is None or not session.client.can_receive:
                 return
             self.count_volatile(session, delivery)
