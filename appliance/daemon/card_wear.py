@@ -2,6 +2,8 @@
 
 Invariant: time alone never writes the file, so an idle node writes nothing. A file that cannot be read or written
 costs only the count. The layout is in tsdb/format/README.md.
+
+The count belongs to the disk and not to the state, so it outlasts a snapshot and a rebuild.
 """
 
 from __future__ import annotations

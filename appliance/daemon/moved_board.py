@@ -219,6 +219,7 @@ class MovedBoard:
 
         The next phase accepts none of the card's logins.
         """
+        # On disk, so that the clone does not take over when its original reboots.
         self._serving.directory.mark_removed(self.advice)
         if self._notify_at_ns is None:
             # The last notification advises a confirmation, which is refused from now on.

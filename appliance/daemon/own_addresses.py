@@ -60,6 +60,9 @@ async def is_advertised_dead(config: Config, keyring: Keyring, addresses: OwnAdd
 
     Without a record of whether the machine ever had the address, only a probe tells a lost one from a forwarded one.
     A public address is not probed, as its router may refuse a connection from inside.
+
+    Only the owner's commands ask this. At a start, a forwarder may be down for a moment, and nobody would read how to
+    undo the change.
     """
     foreign = _foreign_address(config, keyring, addresses)
     if foreign is None or not foreign.is_private or keyring.has_address_record:

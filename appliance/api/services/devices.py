@@ -226,6 +226,8 @@ class DeviceService(Service):
         if target is not None:
             layer = Descriptions(self._node.state).layer(target.sensor, target.metric)
             edit.layer.device = target.device
+            # A well-known device has its name and room only through its series, so the moved series needs its own
+            # copy.
             for field in ("device_name", "room"):
                 if text := getattr(layer, field):
                     setattr(

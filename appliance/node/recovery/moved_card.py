@@ -35,4 +35,5 @@ def _is_alone(directory: DataDirectory) -> bool:
     identity = directory.identity
     # The identity follows the log late, but a peer's hello may have put it ahead.
     heard = identity.members if identity.members_version > logged.version else ()
+    # A replica counts too, because a new cluster id would leave it behind.
     return {member.member_id for member in (*logged.members, *heard)} == {identity.member_id}
