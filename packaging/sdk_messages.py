@@ -13,7 +13,7 @@ from google.protobuf import any_pb2
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.rpc import error_details_pb2, status_pb2
 
-from raftberry.v1 import cluster_pb2, join_pb2, key_value_pb2, reading_pb2
+from raftberry.v1 import cluster_pb2, join_pb2, key_value_pb2, local_pb2, reading_pb2
 
 TARGET: Final = Path(__file__).resolve().parent.parent / "clients/python/raftberry_grpc/messages.binpb"
 
@@ -37,18 +37,16 @@ def excerpt(module: ModuleType, *names: str, fields: tuple[str, ...] = ()) -> Fi
 
 
 def descriptor_set() -> bytes:
+    cluster = excerpt(
+        cluster_pb2, "GetStatusRequest", "GetStatusResponse", fields=("applied_index", "earliest_index")
+    )
+    cluster.MergeFrom(excerpt(cluster_pb2, "ListEndpointsRequest", "ListEndpointsResponse"))
     files = [
         *map(whole, (any_pb2, status_pb2, reading_pb2, key_value_pb2)),
         excerpt(error_details_pb2, "ErrorInfo", "BadRequest", "LocalizedMessage"),
         excerpt(join_pb2, "GetAuthorityRequest", "GetAuthorityResponse"),
-        excerpt(
-            cluster_pb2,
-            "GetStatusRequest",
-            "GetStatusResponse",
-            "ListEndpointsRequest",
-            "ListEndpointsResponse",
-            fields=("applied_index", "earliest_index", "endpoints", "poll_interval_ms"),
-        ),
+        cluster,
+        excerpt(local_pb2, "GetLockTokenRequest", "GetLockTokenResponse"),
     ]
     return FileDescriptorSet(file=files).SerializeToString(deterministic=True)
 

@@ -18,12 +18,22 @@ from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError, Unauthenticated
 from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, advising_write, token_of
-from appliance.rpc.methods import LIST_ENDPOINTS, METHODS, STREAM_WRITE, WRITE, Token
+from appliance.rpc.methods import (
+    LIST,
+    LIST_ENDPOINTS,
+    METHODS,
+    STREAM_WRITE,
+    TRANSACT,
+    WATCH_KEYS,
+    WRITE,
+    Token,
+)
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
 WRITE_PATHS: Final = frozenset((WRITE.path, STREAM_WRITE.path))
 
+_LOCK_PATHS: Final = frozenset((TRANSACT.path, LIST.path, WATCH_KEYS.path, LIST_ENDPOINTS.path))
 _TOKENS: Final = {method.path: method.token for method in METHODS}
 
 _LOCAL: Final = Everyone("local")
@@ -98,7 +108,8 @@ class GatedHandlers(grpc.GenericRpcHandler):
             elif self._access:
                 # The SDK asks for the endpoints by itself, which must not use up the rate that its program needs.
                 is_counted = method != LIST_ENDPOINTS.path
-                caller = self._access.authorize(_authorization(handler_call_details), is_counted=is_counted)
+                authorize = self._access.authorize_lock if method in _LOCK_PATHS else self._access.authorize
+                caller = authorize(_authorization(handler_call_details), is_counted=is_counted)
         except Unauthenticated as error:
             return _refusal(advising_write(error) if method in WRITE_PATHS else error)
         except RaftberryError as error:

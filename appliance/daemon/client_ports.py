@@ -21,10 +21,12 @@ from appliance.daemon.dashboard_link import find_dashboard
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.shared_address import address_service
+from appliance.node.access.lock_tokens import LockTokens
 from appliance.node.access.logins import Logins
 from appliance.node.access.tokens import NO_FINGERPRINT
 from appliance.node.runtime import Node
 from appliance.node.standby import StandbyNode
+from appliance.replication.core import NodeCore
 
 LOCAL_GRACE_S = 1.0
 """The grace period at a stop. `invite` and `join` end the serving phase, and their responses must still leave."""
@@ -33,6 +35,18 @@ LOCAL_GRACE_S = 1.0
 def client_credentials(trust: Trust | None) -> Credentials | None:
     """Return the TLS credentials of the client port, or None if it is plaintext."""
     return server_credentials(lambda: trust.keyring.material) if trust and trust.is_secured else None
+
+
+def lock_tokens(trust: Trust, core: NodeCore) -> LockTokens | None:
+    """Return the issuer and verifier of the tokens of locks, or None if they would travel in plain text."""
+
+    def secret() -> bytes:
+        authority = trust.keyring.authority
+        return authority.derive_secret("raftberry lock tokens 1") if authority else b""
+
+    if not trust.is_secured:
+        return None
+    return LockTokens(secret, lambda: core.state.configuration, core.me.member_id, core.cluster_clock)
 
 
 def make_local_server(
@@ -47,7 +61,10 @@ def make_local_server(
 
     The web port calls its handlers for an owner's dashboard.
     """
-    services: list[Service] = [local.LocalService(lifecycle, node)]
+    serving, parts = lifecycle.serving, lifecycle.parts
+    tokens = lock_tokens(serving.trust, parts.core) if serving and parts else None
+    authority_pem = serving.trust.authority_pem() if serving else b""
+    services: list[Service] = [local.LocalService(lifecycle, node, tokens, authority_pem)]
     if admission is not None:
         services.append(join.JoinService(admission))
     if isinstance(node, Node):

@@ -34,7 +34,7 @@ from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, en
 from appliance.daemon.background import background_task, joined_task
 from appliance.daemon.backups.keeper import BackupKeeper
 from appliance.daemon.card_wear import counting_wear
-from appliance.daemon.client_ports import client_credentials, local_socket, make_local_server
+from appliance.daemon.client_ports import client_credentials, local_socket, lock_tokens, make_local_server
 from appliance.daemon.dashboard_link import own_url
 from appliance.daemon.data_files.maps import map_sizes, needs_larger_maps, remapping_listener
 from appliance.daemon.data_files.mending import check_old_log, mend_log
@@ -417,6 +417,7 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         is_token_required=trust.is_token_required,
         trusts_everybody=config.trusts_everybody,
         knows_tokens=lambda: core.state.configuration.member(core.me.member_id) is not None,
+        lock_tokens=lock_tokens(trust, core),
     )
     admission = MemberAdmission(config, core, parts.node, trust)
     client = ClientServer(

@@ -233,6 +233,7 @@ GET_JOIN = Method(local.GetJoinRequest, local.GetJoinResponse)
 CANCEL_JOIN = Method(local.CancelJoinRequest, local.CancelJoinResponse)
 CONFIRM_MOVE = Method(local.ConfirmMoveRequest, local.ConfirmMoveResponse)
 GET_NEWEST_STORED = Method(local.GetNewestStoredRequest, local.GetNewestStoredResponse)
+GET_LOCK_TOKEN = Method(local.GetLockTokenRequest, local.GetLockTokenResponse)
 SET_ALARM_TARGET = Method(local.SetAlarmTargetRequest, local.SetAlarmTargetResponse, page=Page.OWNER)
 DELETE_ALARM_TARGET = Method(local.DeleteAlarmTargetRequest, local.DeleteAlarmTargetResponse, page=Page.OWNER)
 

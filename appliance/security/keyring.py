@@ -24,8 +24,9 @@ from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from appliance.errors import DataDirectoryRefused
 from appliance.model import ClusterId, MemberId, TlsMaterial, hex_id, member_uri
@@ -91,6 +92,13 @@ class Authority:
     def full_pem(self) -> bytes:
         """The certificate as PEM, with the key if this node has it."""
         return self.pem + (pem_of_key(self.key) if self.key else b"")
+
+    def derive_secret(self, purpose: str) -> bytes:
+        """Return 32 bytes that are the same on every member, or none if this node lacks the key."""
+        if self.key is None:
+            return b""
+        secret = self.key.private_numbers().private_value.to_bytes(32)
+        return HKDF(hashes.SHA256(), 32, salt=None, info=purpose.encode()).derive(secret)
 
     def is_of(self, cluster_id: ClusterId) -> bool:
         return hex_id(cluster_id) in self.certificate.subject.rfc4514_string()

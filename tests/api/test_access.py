@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import grpc
 import pytest
@@ -17,18 +17,22 @@ from appliance.api import open_streams, visible_status
 from appliance.api.access import present_caller
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
-from appliance.errors import Unauthenticated
+from appliance.errors import NoLeader, Unauthenticated
 from appliance.node.access.access import Access
+from appliance.node.access.lock_tokens import LIFETIME_S, LockTokens
 from appliance.node.access.tokens import hash_token
 from appliance.replication.status import Problem, with_problems
 from appliance.rpc.methods import (
     CREATE_TOKEN,
     DELETE_SERIES,
     GET_STATUS,
+    LIST,
+    LIST_ENDPOINTS,
     METHODS,
     REPORT_FORWARD,
     REVOKE_TOKEN,
     STREAM_WRITE,
+    TRANSACT,
     WATCH,
     WATCH_EVENTS,
     WATCH_KEYS,
@@ -86,6 +90,43 @@ async def test_no_method_answers_without_a_token(secured: Api) -> None:
         for api in (secured, secured.using("guessed")):
             assert await code_of(api, path) is grpc.StatusCode.UNAUTHENTICATED, path
     assert secured.node.operations == []
+
+
+async def test_the_token_of_a_lock_opens_one_key_for_a_time_while_its_node_is_a_member(
+    node: MemoryNode,
+) -> None:
+    clock, (own,) = Mock(**{"wall_ns.return_value": 0}), node.state.configuration.voters
+
+    def tokens(secret: bytes = b"s", issuer: int = own) -> LockTokens:
+        return LockTokens(lambda: secret, lambda: node.state.configuration, issuer, clock)
+
+    await node.commit(command_pb2.Operation(put=command_pb2.PutKey(key="lock/ü2")))
+    access = Access(lambda: node.state.access, clock, is_token_required=True, lock_tokens=tokens())
+    async with serving(node, access=access) as api:
+        text = tokens().issue("lock/ü")
+        holder = api.using(text)
+        await holder.call(TRANSACT, puts=[{"key": "lock/ü", "ttl_seconds": 5}])
+        listed = holder.channel.unary_stream(LIST.path, bytes, LIST.response.FromString)(
+            b"", metadata=holder.metadata
+        )
+        assert [one.key async for part in listed for one in part.key_values] == ["lock/ü"]
+        for other in (
+            {"deletes": ["lock/ü2"]},
+            {"deletes": ["lock/ü"], "conditions": [{"key": "k", "mod_revision": 0}]},
+        ):
+            assert (await holder.refusal(TRANSACT, **other)).code() is grpc.StatusCode.PERMISSION_DENIED
+        opened = {one.path for one in (TRANSACT, LIST, WATCH_KEYS, LIST_ENDPOINTS)}
+        for path in set(api.server.handlers) - opened:
+            assert await code_of(holder, path) is grpc.StatusCode.UNAUTHENTICATED, path
+        of_others = tokens(secret=b"t").issue("lock/ü"), tokens(issuer=own + 1).issue("lock/ü")
+        for wrong in (*of_others, text[:-4], text[:-4] + "AAAA", "rbl1_", "rbl1_!"):
+            assert await code_of(api.using(wrong), TRANSACT.path) is grpc.StatusCode.UNAUTHENTICATED, wrong
+        clock.wall_ns.return_value = LIFETIME_S * 10**9 - 1
+        await holder.call(TRANSACT, deletes=["lock/ü"])
+        clock.wall_ns.return_value += 1
+        assert await code_of(holder, TRANSACT.path) is grpc.StatusCode.UNAUTHENTICATED
+    with pytest.raises(NoLeader):
+        tokens(secret=b"").caller_of(text)
 
 
 async def test_a_method_that_is_not_opened_needs_the_operators_right(secured: Api) -> None:

@@ -13,12 +13,16 @@ import pytest
 
 import raftberry_client
 from appliance import features
+from appliance.errors import NoLeader
+from appliance.node.access.tokens import NO_FINGERPRINT, Secret, format_token
+from raftberry.v1.cluster_pb2 import ListEndpointsResponse
 from raftberry_grpc import (
     Client,
     ConditionFailed,
     NotServed,
     OutcomeUnknown,
     Overloaded,
+    discovery,
     forks,
     locks,
     messages,
@@ -151,7 +155,10 @@ def test_a_fork_waits_for_a_renewal(client, monkeypatch):
 
 
 def test_an_interrupted_call_leaves_no_lock_that_nobody_can_release(client, monkeypatch):
-    monkeypatch.setattr(client, "_learn_members", Mock(side_effect=KeyboardInterrupt))
+    begin = locks.Lock._begin
+    monkeypatch.setattr(
+        locks.Lock, "_begin", lambda *given: begin(*given) or Mock(side_effect=KeyboardInterrupt)()
+    )
     with pytest.raises(KeyboardInterrupt):
         client.lock("lock", ttl_s=HOUR_S)
     assert client.entries() == []
@@ -170,6 +177,38 @@ def test_a_waiter_whose_answer_was_lost_finds_its_own_key(client, monkeypatch):
     monkeypatch.setattr(locks, "PAUSE_S_MAX", 0)
     with client.lock("lock", ttl_s=HOUR_S) as lock:
         assert revisions == [lock.revision] * 2
+
+
+def list_nodes(nodes, endpoints):
+    for number, node in enumerate(nodes, 1):
+        node.answers["ListEndpoints"] = ListEndpointsResponse(
+            endpoints=endpoints, member_id=number, voter_ids=[1, 2, 3]
+        )
+
+
+@pytest.mark.parametrize("cause", ["out of reach", "discover", "token in plain text"])
+def test_a_lock_that_one_node_of_three_would_take_along_is_refused(monkeypatch, cause):
+    monkeypatch.setattr(discovery, "SEARCH_PAUSE_S", 0)
+    token = format_token(Secret(NO_FINGERPRINT, bytes(32))) if cause == "token in plain text" else ""
+    with served_cluster(2) as nodes:
+        addresses = [node.address for node in nodes]
+        list_nodes(nodes, addresses[:1] if cause == "out of reach" else addresses)
+        options = {"token": token, "spool": None, "discover": cause != "discover"}
+        with Client(addresses[0], **options) as client, pytest.raises(NotServed, match="name all nodes"):
+            client.lock("lock")
+        assert (set(nodes[0].calls), nodes[1].calls) == ({"ListEndpoints"}, [])
+        with Client(addresses, **options) as client, client.lock("lock") as lock:
+            assert lock.is_held
+
+
+def test_a_lock_learns_of_a_node_that_joins_later(monkeypatch):
+    monkeypatch.setattr(discovery, "LOCK_POLL_S", 0.05)
+    with served_cluster(2) as nodes, Client(nodes[0].address, spool=None) as client:
+        with client.lock("lock", ttl_s=HOUR_S) as lock:
+            list_nodes(nodes, [nodes[1].address])
+            wait_for("the list", lambda: nodes[1].address in lock._changing.members.endpoints)
+            nodes[0].answers["Transact"] = NoLeader("cut off")
+        assert client.entries() == []
 
 
 @pytest.mark.parametrize("ttl_s", [0, 4, 5.5, float("inf"), float("nan")])

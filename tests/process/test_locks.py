@@ -10,6 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from raftberry_grpc import Client
 from tests.process.support.nodes import Command, Node, wait_for
 
 STUBBORN = """
@@ -78,6 +79,33 @@ def test_no_process_of_a_program_outlives_its_lock(node: Node, tmp_path: Path, v
             os.kill(pids[1], signal.SIGKILL)
             command.wait(status=128 + signal.SIGKILL)
         assert not any(map(is_running, pids))
+
+
+@pytest.mark.parametrize("secured", [False, True])
+def test_holders_and_waiters_go_on_without_the_only_node_that_they_were_given(
+    make_cluster, tmp_path: Path, secured: bool
+) -> None:
+    cluster = make_cluster(secured=secured)
+    cluster.form() if secured else cluster.start()
+    own, other = cluster.followers()
+    token = other.token("plant", "--key-read", "*", "--key-write", "*") if secured else ""
+    script = 'echo $RAFTBERRY_LOCK_REVISION >> "$0/holders"; exec sleep 600'
+    with ExitStack() as stack:
+        clients = Client(own.socket, spool=None), Client(own.client_address, token, spool=None)
+        locks = [stack.enter_context(one).lock(f"sdk/{at}", ttl_s=3_600) for at, one in enumerate(clients)]
+        holder = stack.enter_context(locking(own, script, tmp_path))
+        wait_for("the holder", lambda: pids_in(tmp_path / "holders"))
+        waiter = stack.enter_context(locking(own, script, tmp_path))
+        wait_for("the waiter", lambda: "waiting for the lock" in waiter.stderr)
+        own.signal(signal.SIGSTOP)
+        for lock in locks:
+            lock.release()
+        holder.process.send_signal(signal.SIGTERM)
+        assert "left to expire" not in holder.wait(status=128 + signal.SIGTERM).stderr
+        wait_for("the successor", lambda: pids_in(tmp_path / "holders")[1:])
+        caller = "local" if secured else "anonymous"
+        assert [(row["key"], row["changed_by"]) for row in other.rows("kv", "list")] == [("lock", caller)]
+        assert other.rows("token", "list")[1:] == []
 
 
 def test_a_program_gets_the_users_environment_and_leaves_no_child(

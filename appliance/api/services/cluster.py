@@ -109,7 +109,7 @@ class ClusterService(Service):
             )
         return super().handler(method)
 
-    def ListEndpoints(self, _request: object) -> cluster_pb2.ListEndpointsResponse:
+    def ListEndpoints(self, request: cluster_pb2.ListEndpointsRequest) -> cluster_pb2.ListEndpointsResponse:
         node = self._node
         if isinstance(node, StandbyNode):
             node.refuse()
@@ -122,9 +122,13 @@ class ClusterService(Service):
             self._endpoints_version = configuration.version
             self._endpoints_until_s = time.monotonic() + ENDPOINTS_KEPT_S
         interval_s = self._poll_pacer.note_poll(time.monotonic())
-        return cluster_pb2.ListEndpointsResponse(
+        response = cluster_pb2.ListEndpointsResponse(
             endpoints=self._endpoints, poll_interval_ms=int(1_000 * interval_s)
         )
+        if request.with_ids:
+            response.member_id = node.client_addresses.own_id
+            response.voter_ids.extend(configuration.voters)
+        return response
 
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: Context

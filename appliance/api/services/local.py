@@ -12,7 +12,8 @@ from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.repeatable import commit_if_changed
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.node.standby import AnyNode
+from appliance.node.access.lock_tokens import LockTokens
+from appliance.node.standby import AnyNode, StandbyNode
 from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.urls import check_url, guess_kind, shown
@@ -64,9 +65,25 @@ class LocalService(Service):
 
     descriptor = local_pb2.DESCRIPTOR.services_by_name["LocalService"]
 
-    def __init__(self, control: NodeControl, node: AnyNode) -> None:
+    def __init__(
+        self, control: NodeControl, node: AnyNode, lock_tokens: LockTokens | None, authority_pem: bytes
+    ) -> None:
         self._control = control
         self._node = node
+        self._lock_tokens = lock_tokens
+        self._authority_pem = authority_pem
+
+    async def GetLockToken(
+        self, request: local_pb2.GetLockTokenRequest, context: Context
+    ) -> local_pb2.GetLockTokenResponse:
+        key = validate.name("key", request.key)
+        if isinstance(self._node, StandbyNode):
+            self._node.refuse()
+        if self._lock_tokens is None:
+            return local_pb2.GetLockTokenResponse()
+        return local_pb2.GetLockTokenResponse(
+            token=self._lock_tokens.issue(key), authority_pem=self._authority_pem
+        )
 
     async def Open(self, request: local_pb2.OpenRequest, context: Context) -> local_pb2.OpenResponse:
         host, was_open, remark = await self._control.open_to_network(request.host)

@@ -240,7 +240,7 @@ def lock_key(connection: Connection, key: str, program: tuple[str, ...], ttl: Du
 
     The program gets the lock's fencing token in RAFTBERRY_LOCK_REVISION. Signals are passed on to it, and the command
     ends with its status. If the lock is lost, the program and its children get SIGTERM and then SIGKILL before another
-    holder can start, and the exit status is 75. Name all nodes with --endpoint, so that the lock outlasts each of them.
+    holder can start, and the exit status is 75. The command learns the other nodes, and keeps the lock when one fails.
 
     \b
     Example: raftberry kv lock pump/controller --ttl 5s -- python3 control.py

@@ -20,6 +20,8 @@ from appliance.limits import SCOPE_BYTES_MAX, TOKENS_MAX
 from appliance.names.globs import is_pattern, matcher
 from appliance.names.spelling import spellings
 from appliance.names.twins import split_twin
+from appliance.node.access.lock_tokens import PREFIX as LOCK_PREFIX
+from appliance.node.access.lock_tokens import LockTokens
 from appliance.node.access.tokens import hash_bearer
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
@@ -213,6 +215,7 @@ class Access:
         trusts_everybody: bool = False,
         knows_tokens: Callable[[], bool] = lambda: True,
         is_removed: bool = False,
+        lock_tokens: LockTokens | None = None,
     ) -> None:
         """Take `knows_tokens`, which is false while the node lacks its cluster's state.
 
@@ -220,6 +223,7 @@ class Access:
         """
         self.trusts_everybody = trusts_everybody and not is_token_required
         self._is_removed = is_removed
+        self._lock_tokens = lock_tokens
         self._knows_tokens = knows_tokens
         self.clock = clock
         self._table = table
@@ -234,6 +238,13 @@ class Access:
         if not self._is_token_required:
             return EVERYONE
         return self._authenticate(authorization, is_counted=is_counted)
+
+    def authorize_lock(self, authorization: str | None, *, is_counted: bool = True) -> Caller:
+        """Return the caller as `authorize` does, for a method that also takes the token of a lock."""
+        token = (authorization or "")[len(_BEARER) :]
+        if self._lock_tokens and token.startswith(LOCK_PREFIX):
+            return self._lock_tokens.caller_of(token)
+        return self.authorize(authorization, is_counted=is_counted)
 
     def authorize_operator(self, authorization: str | None, what: str) -> Caller:
         """Return the caller as `authorize` does, if it may do `what`, which is for operators. Else raise as it does.

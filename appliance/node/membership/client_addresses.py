@@ -13,7 +13,7 @@ from appliance.model import Member, MemberId
 
 class ClientAddresses:
     def __init__(self, own_id: MemberId, find_own: Callable[[], str]) -> None:
-        self._own_id = own_id
+        self.own_id = own_id
         self._find_own = find_own
         self._of_peers: dict[MemberId, str] = {}
 
@@ -31,7 +31,7 @@ class ClientAddresses:
         own = self.own()
         found = set()
         for member in members:
-            named = own if member.member_id == self._own_id else self._of_peers.get(member.member_id, "")
+            named = own if member.member_id == self.own_id else self._of_peers.get(member.member_id, "")
             if named:
                 found.add(named)
             if port := (named or own).rpartition(":")[2]:

@@ -97,16 +97,13 @@ class Connection:
         If it `skips_silent`, a member that has timed out is not awaited until it has answered some connection.
         """
         assert endpoints
-        self.metadata = credentials.metadata()
-        """The metadata that is sent with each call."""
-
         self.credentials = credentials
         self.endpoints = tuple(endpoints)
         self.timeout_s = timeout_s
         self.waits_for_node = waits_for_node
         self.is_unattended = is_unattended
         self._user_agent = user_agent
-        self._members = members
+        self.members = members
         self._skips_silent = skips_silent
         self.is_aborted = False
         self.preferred = endpoints[0]
@@ -128,6 +125,11 @@ class Connection:
         )
         self._backoff = Backoff()
         self._watchdog = Watchdog(self._open_channel, lambda: (*self.endpoints, *self._rounds.learned))
+
+    @property
+    def metadata(self) -> tuple[tuple[str, str], ...]:
+        """The metadata that is sent with each call."""
+        return self.credentials.metadata()
 
     def __enter__(self) -> Connection:
         return self
@@ -151,7 +153,7 @@ class Connection:
             waits_for_node=self.waits_for_node,
             is_unattended=self.is_unattended,
             user_agent=self._user_agent,
-            members=members or self._members,
+            members=members or self.members,
             skips_silent=skips_silent or self._skips_silent,
         )
 
@@ -272,9 +274,9 @@ class Connection:
         """Yield each node's address once, for `call_at` or `stream_at`. The caller adds its errors to `refusals`."""
         # A stream has no deadline, so a node that has fallen silent would hold it until a keepalive fails.
         must_probe = is_stream and self.is_unattended
-        if self._members:
-            self._members.is_wanted = True
-            self._rounds.learn(self._members.endpoints)
+        if self.members:
+            self.members.is_wanted = True
+            self._rounds.learn(self.members.endpoints)
             for address, endpoint in list(self._names.items()):
                 if endpoint not in (*self.endpoints, *self._rounds.learned):
                     del self._names[address]

@@ -1,20 +1,24 @@
-"""Keeps a client's list of members up to date.
+"""Keeps the list of members up to date, for a client and for a lock.
 
-It polls, on the connection that sends the readings. A stream would always be a call in progress, during which an old
-gRPC cannot fork. A connection of its own would halve the number of sensors that a node takes.
+A client polls, on the connection that sends the readings. A stream would always be a call in progress, during which
+an old gRPC cannot fork. A connection of its own would halve the number of sensors that a node takes.
 """
 
 from __future__ import annotations
 
 import random
 import threading
-from typing import Final
+import time
+from contextlib import suppress
+from typing import Any, Final
 
 from raftberry_client import Column
 from raftberry_grpc import errors, failures, forks
 from raftberry_grpc.connection import SLOW_CONNECT_TIMEOUT_S, Connection
+from raftberry_grpc.credentials import ClientCredentials
+from raftberry_grpc.endpoints import UNIX_PREFIX
 from raftberry_grpc.members import Members
-from raftberry_grpc.messages import LIST_ENDPOINTS
+from raftberry_grpc.messages import GET_LOCK_TOKEN, LIST_ENDPOINTS
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.sending import GrpcTransport
 from raftberry_grpc.watchdog import PROMPT, Haste
@@ -24,6 +28,13 @@ POLL_S: Final = 5.0
 
 REFUSED_POLL_S: Final = 60.0
 """The interval while the token is revoked."""
+
+LOCK_POLL_S: Final = 60.0
+"""The interval of a lock. Each of its polls makes a new connection."""
+
+SEARCHES: Final = 3
+SEARCH_PAUSE_S: Final = 1.0
+"""How often a lock looks for a second node before it is refused. One that is just starting gets some seconds."""
 
 
 class DiscoveringTransport(GrpcTransport):
@@ -98,9 +109,9 @@ class DiscoveringTransport(GrpcTransport):
         if not self._asking.acquire(blocking=False):
             return
         try:
-            endpoints, interval_s = _fetch(connection, haste)
-            self._members.replace(endpoints)
-            self._poll_s, self._is_refused = max(POLL_S, interval_s), False
+            _, listed = _fetch(connection, LIST_ENDPOINTS.request(), haste)
+            self._members.replace(listed.endpoints)
+            self._poll_s, self._is_refused = max(POLL_S, listed.poll_interval_ms / 1_000), False
         except errors.RaftberryError as error:
             # The program's own calls report what is wrong.
             self._is_refused = isinstance(error, failures.NotServed) and not connection.is_aborted
@@ -108,8 +119,76 @@ class DiscoveringTransport(GrpcTransport):
             self._asking.release()
 
 
-def _fetch(connection: Connection, haste: Haste) -> tuple[list[str], float]:
-    """Return the list of the first node that has one, and the seconds until that node wants the next poll.
+class LockNodes:
+    """Leads the connections of a lock to all members, so that it outlasts the node that it was given."""
+
+    def __init__(self, key: str, connections: list[Connection], *, may_learn: bool) -> None:
+        """Take over the credentials and the members of these connections, which are alike and have not been used."""
+        self._key = key
+        self._may_learn = may_learn
+        self._template = first = connections[0]
+        # The socket asks for no token, so one that comes with it alone may lack the right to this key.
+        self._keeps_token = bool(first.credentials.token) and len(first.endpoints) > 1
+        self._credentials = ClientCredentials(first.credentials.token, first.credentials.authority_pem)
+        self._members = first.members or Members(first.endpoints, "", None)
+        for connection in connections:
+            connection.credentials, connection.members = self._credentials, self._members
+
+    def find(self, connection: Connection) -> None:
+        """Learn the members. Raises as a call does, and NotServed if one node's failure would cost the lock."""
+        for search in range(SEARCHES):
+            time.sleep(SEARCH_PAUSE_S if search else 0)
+            listed = self._learn(connection)
+            # Fewer voters stop with any of them. Of several given nodes, some may be down now.
+            if len(listed.voter_ids) < 3 or len(connection.endpoints) > 1:
+                return
+            if _reaches_any(connection, set(listed.voter_ids) - {listed.member_id}):
+                return
+        raise failures.NotServed(
+            f"the lock {self._key} would be lost with the node {connection.preferred}, as it can use no other one: "
+            "nothing was changed; name all nodes as this machine reaches them, as in "
+            "RAFTBERRY_ENDPOINTS=pi-1.local:7440,pi-2.local:7440,pi-3.local:7440 or in `nodes` of a Client, and set "
+            "RAFTBERRY_TOKEN if they ask for one"
+        )
+
+    def follow(self, has_ended: threading.Event) -> None:
+        """Keep members and token up to date until the lock has ended. It may be held for years."""
+        while not has_ended.wait(LOCK_POLL_S) and not self._template.is_aborted:
+            connection = self._template.clone()
+            with forks.background_call(cancel=connection.abort), connection, suppress(errors.RaftberryError):
+                self._learn(connection)
+
+    def _learn(self, connection: Connection) -> Any:
+        address, listed = _fetch(connection, LIST_ENDPOINTS.request(with_ids=True), PROMPT)
+        credentials = self._credentials
+        if address.startswith(UNIX_PREFIX) and not self._keeps_token:
+            request = GET_LOCK_TOKEN.request(key=self._key)
+            issued = connection.call_at(address, GET_LOCK_TOKEN, request, timeout_s=SLOW_CONNECT_TIMEOUT_S)
+            # The CA comes first, so that no other thread sends the token in plain text.
+            credentials.authority_pem = issued.authority_pem
+            credentials.token = issued.token
+        # Without encryption, a token would go to whatever has a member's address by now.
+        if self._may_learn and (
+            not credentials.token or all(map(credentials.is_encrypted, listed.endpoints))
+        ):
+            self._members.replace(listed.endpoints)
+        return listed
+
+
+def _reaches_any(connection: Connection, member_ids: set[int]) -> bool:
+    """Return whether one of these members answers this connection's calls."""
+    request = LIST_ENDPOINTS.request(with_ids=True)
+    for address in connection.round(Refusals()):
+        with suppress(errors.RaftberryError):
+            listed = connection.call_at(address, LIST_ENDPOINTS, request, timeout_s=SLOW_CONNECT_TIMEOUT_S)
+            if listed.member_id in member_ids:
+                connection.cancel_attempts()
+                return True
+    return False
+
+
+def _fetch(connection: Connection, request: Any, haste: Haste) -> tuple[str, Any]:
+    """Return the address of the first node that has a list, and its response.
 
     It takes a single round, because readings may be waiting.
     """
@@ -118,12 +197,12 @@ def _fetch(connection: Connection, haste: Haste) -> tuple[list[str], float]:
         try:
             with connection.watching(address, haste):
                 response = connection.call_at(
-                    address, LIST_ENDPOINTS, LIST_ENDPOINTS.request(), timeout_s=SLOW_CONNECT_TIMEOUT_S
+                    address, LIST_ENDPOINTS, request, timeout_s=SLOW_CONNECT_TIMEOUT_S
                 )
         except errors.RaftberryError as error:
             if not refusals.add(error) or refusals.is_final:
                 raise
         else:
             connection.note_success(address)
-            return list(response.endpoints), response.poll_interval_ms / 1_000
+            return address, response
     raise refusals.most_informative()

@@ -11,17 +11,21 @@ import secrets
 import socket
 import threading
 from collections.abc import Callable
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import raftberry_client as base
 from raftberry_grpc import errors, forks, messages
 from raftberry_grpc.connection import Connection
+from raftberry_grpc.discovery import LockNodes
 from raftberry_grpc.failures import NotServed, without_command_advice
 from raftberry_grpc.records import log
 from raftberry_grpc.refusals import may_try_elsewhere
 from raftberry_grpc.watchdog import STANDBY
 from raftberry_grpc.watcher import PAUSE_S_MAX
 from raftberry_grpc.watches import KeyFeed
+
+Result = TypeVar("Result")
 
 TTL_S: Final = 30
 TTL_S_MIN: Final = 5
@@ -48,8 +52,13 @@ def _now_s() -> float:
 class Lock:
     """One tenure of a lock. `revision` is its fencing token, which is higher for each later holder."""
 
-    def __init__(self, connect: Callable[[], Connection], key: str, ttl_s: int) -> None:
-        """Prepare to take a lock. connect: returns a new connection. Raises ValueError for too short a time to live."""
+    def __init__(
+        self, connect: Callable[[], Connection], key: str, ttl_s: int, *, discover: bool = True
+    ) -> None:
+        """Prepare to take a lock. Raises ValueError for too short a time to live.
+
+        connect: returns a new connection. discover: whether it may use other nodes than the given ones.
+        """
         if not (TTL_S_MIN <= ttl_s < math.inf and ttl_s == int(ttl_s)):
             raise ValueError(
                 f"a lock's time to live is a whole number of seconds, and at least {TTL_S_MIN} to outlast a failover"
@@ -67,6 +76,7 @@ class Lock:
         self._changing, self._watching = connect(), connect()
         for connection in (self._changing, self._watching):
             connection.timeout_s, connection.is_unattended = CALL_TIMEOUT_S, True
+        self._nodes = LockNodes(key, [self._changing, self._watching], may_learn=discover)
         self._mutex = threading.Lock()
         self._until_s = -math.inf
         self._is_released = threading.Event()
@@ -104,6 +114,10 @@ class Lock:
         assert not self.revision, "a Lock serves once"
         self._on_term = on_term
         try:
+            self._patiently(partial(self._nodes.find, self._changing))
+            threading.Thread(
+                target=self._nodes.follow, args=(self._is_released,), name="raftberry-members", daemon=True
+            ).start()
             # To try first shows a token without the right now, and not on the day that the holder fails.
             if not self._take(0):
                 self._wait(on_wait)
@@ -157,27 +171,35 @@ class Lock:
 
     def _take(self, revision: int) -> bool:
         """Put the key if it has this create_revision, through any outage. Return False if it has another."""
-        next_warning_s = 0.0
+
+        def put() -> tuple[float, int]:
+            return _now_s(), self._put(revision)
+
         while True:
-            sent_s = _now_s()
             try:
-                revision = self._put(revision)
+                sent_s, revision = self._patiently(put)
             except errors.ConditionFailed:
                 return False
-            except errors.RaftberryError as error:
-                if not may_try_elsewhere(error, is_repeatable=True):
-                    raise
-                if sent_s >= next_warning_s and not self._changing.is_aborted:
-                    next_warning_s = sent_s + 60
-                    log.warning(
-                        "the lock %s waits for the cluster: %s", self.key, without_command_advice(error)
-                    )
-                self._is_released.wait(PAUSE_S_MAX)
-                continue
             # After a late answer, too little would be left for the first renewal.
             if _now_s() < sent_s + self._held_s / 2:
                 self._begin(revision, sent_s)
                 return True
+
+    def _patiently(self, call: Callable[[], Result]) -> Result:
+        """Repeat a call until the cluster answers it."""
+        next_warning_s = 0.0
+        while True:
+            try:
+                return call()
+            except errors.RaftberryError as error:
+                if not may_try_elsewhere(error, is_repeatable=True):
+                    raise
+                if _now_s() >= next_warning_s and not self._changing.is_aborted:
+                    next_warning_s = _now_s() + 60
+                    log.warning(
+                        "the lock %s waits for the cluster: %s", self.key, without_command_advice(error)
+                    )
+                self._is_released.wait(PAUSE_S_MAX)
 
     def _begin(self, revision: int, sent_s: float) -> None:
         with self._mutex:

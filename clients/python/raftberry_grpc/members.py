@@ -25,7 +25,7 @@ _VERSION: Final = 1
 
 
 class Members:
-    """The connections of a client share this. One thread at a time may replace the list."""
+    """The connections of a client share this. Any thread may replace the list."""
 
     def __init__(self, given: Sequence[str], authority: str, path: Path | None) -> None:
         self.endpoints: tuple[str, ...] = ()
