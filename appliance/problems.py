@@ -212,9 +212,9 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "heartbeat_failed": _private(WARNING),
     # The spool and wired sensors
     "spool_waiting": _public(WARNING, _WITH_MINORITY),
-    "spool_failed": _public(CRITICAL, Notify(NODE, "its spool works again")),
-    "spool_full": _public(CRITICAL, Notify(NODE, "its spool has space again")),
-    "spool_damaged": _public(CRITICAL, Notify(NODE, "its spool no longer reports damage")),
+    "spool_failed": _public(CRITICAL, Notify(NODE, "its holding file works again")),
+    "spool_full": _public(CRITICAL, Notify(NODE, "its holding file has space again")),
+    "spool_damaged": _public(CRITICAL, Notify(NODE, "its holding file no longer reports damage")),
     "wired_readings_lost": _private(CRITICAL, Notify(NODE, "it no longer reports lost wired readings")),
     "wired_not_carried": _private(CRITICAL, Notify(NODE, "no wired readings from before its join wait")),
     "wired_sensor_limit": _private(CRITICAL, Notify(NODE, "it reads all its wired sensors again")),

@@ -127,7 +127,7 @@ ROWS: Final = (
     ),
     ("[Wired sensors](../write/wired.md) of a node", f"{limits.WIRED_SENSORS_MAX}"),
     (
-        "[Spool](mqtt.md#without-a-majority) of a node, for its broker and its wired sensors",
+        "[Holding file](mqtt.md#the-holding-file) of a node, for its broker and its wired sensors",
         f"{size(limits.SPOOL_BYTES_MAX)}, and {limits.SPOOL_TOPICS_MAX:,} retained topics",
     ),
     ("Members of a cluster", f"{limits.MEMBERS_MAX}, of which {limits.VOTERS_MAX} vote"),

@@ -73,7 +73,7 @@ def _ended_roll_up(state: StateMachine, rule: Rule, names: Names) -> str:
     if _is_rolled_up_elsewhere(state, names, source):
         return ""
     return (
-        f"cannot ring for {'/'.join(names)}, because no policy makes that roll-up any more; add it to the policy of "
+        f"cannot fire for {'/'.join(names)}, because no policy makes that roll-up any more; add it to the policy of "
         f"{source.name}, or set the alarm on another series"
     )
 
@@ -140,7 +140,7 @@ def _out_of_range(rule: Rule, series: SeriesCorrections) -> str:
     if rule.is_bad(edge, was_bad=False):
         return ""
     return (
-        f"cannot ring for {'/'.join(series.names)}, because a range correction hides its values "
+        f"cannot fire for {'/'.join(series.names)}, because a range correction hides its values "
         f"{rule.condition.name.lower()} {edge:.15g}; "
         "delete that range and set a wider one, or change the alarm's limit"
     )
@@ -286,7 +286,7 @@ class BlindSpots:
 
 def _only_numbers(names: Names) -> str:
     """Return the beginning of a warning about a series that sends text to a numeric alarm."""
-    return f"judges only numbers, but {'/'.join(names)}"
+    return f"checks only numbers, but {'/'.join(names)}"
 
 
 def _stems(text: str) -> set[str]:

@@ -53,7 +53,7 @@ async def notify_last_loss(data: Path, name: str, lost_count: int, web_url: str)
     """
     text = (
         f"Node {name} has stopped and lost {lost_count:,} MQTT messages or wired samples, which neither the cluster "
-        "nor its spool could store. Check its disk and the free space there."
+        "nor its holding file could store. Check its disk and the free space there."
     )
     try:
         await asyncio.wait_for(notify_stored_targets(data, text, web_url), LAST_NOTE_S_MAX)

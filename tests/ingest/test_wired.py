@@ -154,7 +154,7 @@ async def test_readings_wait_in_the_spool_and_an_overflow_is_told(
     assert left_out.counts == {("wired", "overflow"): 1}
     assert "wired.overflow=1" in caplog.text
     (problem,) = (each.text for each in one.problems())
-    assert problem.startswith("1 wired readings were not stored: the spool is full")
+    assert problem.startswith("1 wired readings were not stored: the holding file is full")
     clock.now_ns += 86_400 * SECOND_NS
     assert one.problems() == []
 

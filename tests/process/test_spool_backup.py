@@ -22,7 +22,7 @@ def test_restore_and_import_bring_back_what_a_node_acknowledged_alone(
             node.kill()
         meter.publish("meter/total", "2", retain=True)
         made = last.command("backup", str(running), "--local")
-        assert "readings and retained messages from the spool" in made.stderr
+        assert "readings and retained messages from the holding file" in made.stderr
         meter.publish("meter/total", "3")
     last.kill()
     raftberry("backup", str(stopped), "--data", str(last.data))

@@ -356,7 +356,7 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
         if (spool := aside / SPOOL_FILE).exists():
             note(
                 f"{spool} has unstored messages; if the backup lacks them, move it into {config.data} while the node "
-                "is stopped and has no spool of its own"
+                "is stopped and has no holding file of its own"
             )
     emit_one(
         {
@@ -537,8 +537,8 @@ def _note_spooled(reader: BackupReader) -> None:
             reader.spooled_count, "reading or retained message", "readings and retained messages", spec=","
         )
         note(
-            f"the backup also holds {spooled} from the spool of "
-            f"{reader.header.node}. A restored node stores that spool when it starts"
+            f"the backup also holds {spooled} from the holding file of "
+            f"{reader.header.node}. A restored node stores them when it starts"
         )
 
 

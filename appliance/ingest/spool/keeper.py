@@ -119,8 +119,8 @@ class SpoolKeeper:
         """Return a problem if a spool file exists, for a node that is out of service and may not have opened it."""
         file = self._data / SPOOL_FILE
         text = (
-            f"spool: {file} has messages that are only on this disk. A rebuild, `join` and `recover` keep it, and the "
-            "node then stores them. Do not delete it. `raftberry backup --local FILE` saves them"
+            f"holding file: {file} has messages that are only on this disk. A rebuild, `join` and `recover` keep it, "
+            "and the node then stores them. Do not delete it. `raftberry backup --local FILE` saves them"
         )
         return [Problem("spool_waiting", text)] if file.exists() else []
 
@@ -131,20 +131,29 @@ class SpoolKeeper:
         if contents.file_bytes and not spool.is_empty:
             retained = counted(len(contents.retained), "retained message", "retained messages", spec=",")
             text = (
-                f"spool: {counted(contents.reading_count, spec=',')} and {retained} are "
+                f"holding file: {counted(contents.reading_count, spec=',')} and {retained} are "
                 f"only on this node's disk, until a majority takes them; {100 * spool.size_bytes // SPOOL_BYTES_MAX}% "
                 f"of {format_mib(SPOOL_BYTES_MAX)} are used"
             )
             found.append(Problem("spool_waiting", text))
         if spool.failure:
-            found.append(Problem("spool_failed", f"spool: its file cannot be used: {spool.failure}"))
+            found.append(Problem("spool_failed", f"holding file: it cannot be used: {spool.failure}"))
         if spool.is_full:
-            text = "spool: it is full, so new readings are lost and no message is acknowledged; start the other nodes"
+            text = (
+                "holding file: it is full, so new readings are lost and no message is acknowledged; "
+                "start the other nodes"
+            )
             found.append(Problem("spool_full", text))
         if contents.damaged_bytes:
-            text = f"spool: {contents.damaged_bytes:,} bytes were damaged, and their messages are lost; check the card"
+            text = (
+                f"holding file: {contents.damaged_bytes:,} bytes were damaged, and their messages are lost; "
+                "check the card"
+            )
             found.append(Problem("spool_damaged", text))
         elif contents.cut_bytes:
-            text = f"spool: its last write is unfinished, so the messages in {contents.cut_bytes:,} bytes may be lost"
+            text = (
+                "holding file: its last write is unfinished, "
+                f"so the messages in {contents.cut_bytes:,} bytes may be lost"
+            )
             found.append(Problem("spool_damaged", text))
         return found

@@ -124,7 +124,7 @@ class WiredRecorder:
         is_guess = self._node is None or self._node.cluster_clock.source is TimeSource.PROVISIONAL
         rows = await self._sampler.sample(self._node_name())
         if self._spool.is_full:
-            self._lose(OVERFLOW, len(rows), "the spool is full, because the cluster takes no writes")
+            self._lose(OVERFLOW, len(rows), "the holding file is full, as the cluster takes no writes")
             return
         for start in range(0, len(rows), RECORD_READINGS_MAX):
             part = rows[start : start + RECORD_READINGS_MAX]

@@ -138,7 +138,7 @@ class BackupReader:
         try:
             record = SpoolRecord.FromString(body)
         except DecodeError as error:
-            raise CorruptData(self._where, f"its spool is not readable: {error}; {_REMEDY}") from error
+            raise CorruptData(self._where, f"its holding file is not readable: {error}; {_REMEDY}") from error
         self.spooled_count += len(record.readings) + len(record.changes)
         return record
 

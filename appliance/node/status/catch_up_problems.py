@@ -73,7 +73,7 @@ def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
             yield Problem("catching_up", text, node=member.name)
         elif core.replicas.is_behind(member.member_id):
             text = (
-                f"the copy {member.name} is more than a minute behind: {core.replicas.consequence()} until it has "
+                f"the replica {member.name} is more than a minute behind: {core.replicas.consequence()} until it has "
                 f"caught up; {progress}"
             )
             yield Problem("copy_behind", text, node=member.name)

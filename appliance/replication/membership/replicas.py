@@ -1,6 +1,6 @@
 """Replicas, the members that stay without a vote: their lag, and the texts about them.
 
-Users' texts and the configuration call them *copies*.
+The configuration calls them *copies*.
 
 Invariant: nothing here delays a write. A replica that is off or behind is only reported. Loop thread only.
 """
@@ -34,9 +34,11 @@ class Replicas:
         """Return a replica's own wording of the problem that it sees no majority. None if the general one fits."""
         if self._is_replica and self._node.engine.leader is not None:
             # Only entries tell of the majority, and a copy gets none while it takes a snapshot.
-            return Problem("copy_behind", "this copy is catching up: requests through it wait")
+            return Problem("copy_behind", "this replica is catching up: requests through it wait")
         if takeover := self.takeover():
-            text = f"this copy does not hear the only node that votes: writes wait or are refused; {takeover}"
+            text = (
+                f"this replica does not hear the only node that votes: writes wait or are refused; {takeover}"
+            )
             return Problem("no_majority", text)
         return None
 

@@ -297,7 +297,7 @@ async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path:
     keeper = SpoolKeeper(tmp_path)
     await keeper.open()
     (problem,) = keeper.problems()
-    assert problem.text.startswith("spool: 1 reading and 0 retained messages are only on this node's disk")
+    assert problem.text.startswith("holding file: 1 reading and 0 retained messages are only on this node")
 
 
 async def test_a_process_that_ends_writes_no_spool_into_a_directory_that_another_has(

@@ -62,7 +62,7 @@ async def test_the_next_leader_repeats_nothing_and_sends_the_all_clear(
     async with memory_cluster(3) as nodes:
         first, second, _ = nodes
         await watch_dead(first, "freezer")
-        assert await notes(nodes) == ["Alarm thaw cannot ring: freezer T has been silent for 1 h"]
+        assert await notes(nodes) == ["Alarm thaw cannot fire: freezer T has been silent for 1 h"]
         assert all(blind_alarms(node) for node in nodes)
         await first.transfer_leadership(second.name, deadline_ns=None)
         assert len(await notes(nodes)) == 1
@@ -92,7 +92,7 @@ async def test_an_outage_of_mqtt_excuses_only_its_own_sensors() -> None:
         node.other_problems.append(lambda: [Problem("source_not_reached", "refused")])
         await node.commit(Operation(set_feeds={"feeds": [{"sensor": "plug", "metric": "t", "topics": "a"}]}))
         await watch_dead(node, "freezer", "plug")
-        assert await notes([node]) == ["Alarm thaw cannot ring: freezer T has been silent for 1 h"]
+        assert await notes([node]) == ["Alarm thaw cannot fire: freezer T has been silent for 1 h"]
         await pass_minutes(node, 2)
         node.other_problems.pop()
         await pass_minutes(node, 4)

@@ -42,12 +42,12 @@ def test_each_side_of_a_cut_tells_what_it_means_and_the_copy_what_to_type(home: 
     submit(home, put())
     home.run_for(3 * MINUTE_MS)
     off, alone = sorted((text for text, _ in told(home)), reverse=True)
-    assert off == "The copy n2 has not answered for 2 min: new readings are stored on n1 only"
+    assert off == "The replica n2 has not answered for 2 min: new readings are stored on n1 only"
     assert "if n1 is gone for good, type `sudo raftberry recover` on n2" in alone
     assert alone.index("recover --moved-card") < alone.index("gone for good")
     home.connect()
     home.run_for(MINUTE_MS)
-    assert ("The copy n2 follows again", False) in told(home)
+    assert ("The replica n2 follows again", False) in told(home)
 
 
 def test_the_note_of_an_outage_names_the_cards_that_wait_and_offers_no_recovery(home: Cluster) -> None:
@@ -75,8 +75,8 @@ def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(ho
     home.run_for(30 * SECOND_MS)
     assert not list(catch_up_problems(leader))
     assert told(home) == [
-        ("The copy n2 is far behind: new readings are stored on n1 only", True),
-        ("The copy n2 follows again", False),
+        ("The replica n2 is far behind: new readings are stored on n1 only", True),
+        ("The replica n2 follows again", False),
     ]
 
 

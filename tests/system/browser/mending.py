@@ -137,7 +137,7 @@ def blinded_alarm(tour: Tour, house: OldHouse) -> None:
     with chart_of(tour, house, old.FREEZER) as thumb:
         thumb.tap("Hide these")
         thumb.sheet.get_by_label("Wrong above").fill("84")
-        warning = thumb.sheet.get_by_role("alert").filter(has_text="Alarm fire cannot ring")
+        warning = thumb.sheet.get_by_role("alert").filter(has_text="Alarm fire cannot fire")
         box, save = warning.bounding_box(), thumb.sheet.get_by_role("button", name="Save").bounding_box()
         tour.shoot(thumb.page, "mending-blinded-alarm")
         assert box is not None

@@ -100,7 +100,7 @@ function TargetForm({ target, taken, saved }) {
       <${Checkbox} name="node_problems" label="Also notify it when a node is down, full or damaged" />
       <${TimeField} name="heartbeat" label="Heartbeat" usual_s=${[300, 900, 3600, 86400]}
         least_s=${60} none="None" prefix="Every "
-        hint="A regular message that says the cluster is up. ntfy, Healthchecks or Uptime Kuma warn you when it stops coming." />
+        hint="A regular message that says the cluster is up. ntfy, Healthchecks or Uptime Kuma 2 warn you when it stops coming." />
     <//>
   <//>`;
 }

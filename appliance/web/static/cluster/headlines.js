@@ -86,7 +86,7 @@ const HEADLINES = {
   replaced_device_sends: "A device that was replaced still sends.",
   // Alarms
   alarm_ignores_readings: "The alarm SUBJECT ignores readings.",
-  alarm_sensor_silent: "The alarm SUBJECT cannot ring, because its sensor sends no values.",
+  alarm_sensor_silent: "The alarm SUBJECT cannot fire, because its sensor sends no values.",
   alarm_matches_nothing: "The alarm SUBJECT matches no series.",
   alarm_series_limit: "The alarm SUBJECT does not watch all its series.",
   alarm_outdated: "The alarm SUBJECT uses an old name or unit.",
@@ -95,9 +95,9 @@ const HEADLINES = {
   heartbeat_failed: "A heartbeat was not delivered.",
   // The spool and wired sensors
   spool_waiting: "Messages wait on NODES, and are stored nowhere else.",
-  spool_failed: "The spool cannot be used on NODES.",
-  spool_full: "The spool is full on NODES, so new readings are lost.",
-  spool_damaged: "The spool is damaged on NODES.",
+  spool_failed: "The holding file cannot be used on NODES.",
+  spool_full: "The holding file is full on NODES, so new readings are lost.",
+  spool_damaged: "The holding file is damaged on NODES.",
   wired_readings_lost: "Wired readings were lost on NODES.",
   wired_not_carried: "Wired readings from before the join are left on NODES.",
   wired_sensor_limit: "Not all wired sensors are read on NODES.",
