@@ -18,6 +18,8 @@ class FakeNode(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", port), _Handler)
         self.lines: dict[str, int] = {}
         self.status = 204
+        self.checks = 0
+        self.ready = lambda: 200
         self.refused_word = ""
         self.lines_max = 1 << 30
         self.authorization = ""
@@ -42,6 +44,13 @@ class FakeNode(ThreadingHTTPServer):
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     server: FakeNode
+
+    def do_GET(self) -> None:
+        assert self.path == "/readyz"
+        self.server.checks += 1
+        self.send_response(self.server.ready())
+        self.send_header("Content-Length", "0")
+        self.end_headers()
 
     def do_POST(self) -> None:
         assert self.path == "/write?precision=ns"

@@ -12,6 +12,7 @@ import raftberry_client as base
 from raftberry_grpc import Client, channels, connection, endpoints, messages, rounds, watchdog
 from raftberry_grpc.watches import KeyFeed, Watch
 from tests.cli.served_node import served_cluster
+from tests.clients.fake_node import fake_node
 from tests.clients.test_failover import import_batch, write
 from tests.process.support.nodes import wait_for
 
@@ -61,7 +62,7 @@ def nodes(monkeypatch):
     monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
     monkeypatch.setattr(rounds, "HEAD_START_S", LONG_S)
     monkeypatch.setattr(connection, "_OPTIONS", (*connection._OPTIONS, *channels.keepalive(NEVER_S, NEVER_S)))
-    monkeypatch.setattr(watchdog, "COMPARISON_S_MAX", LONG_S)
+    monkeypatch.setattr(base, "COMPARISON_S_MAX", LONG_S)
     with served_cluster(2) as served:
         yield served
 
@@ -75,19 +76,19 @@ def cable(nodes):
 @pytest.fixture
 def checks(monkeypatch):
     """The results of the watchdog's checks. A node that runs gets all the time that a busy machine needs."""
-    results, health_of = [], watchdog._health_of
+    results, health_of = [], watchdog.GrpcChecker.health_of
 
-    def check(channel, _timeout_s):
-        results.append(health_of(channel, LONG_S))
+    def check(checker, channel, _timeout_s):
+        results.append(health_of(checker, channel, LONG_S))
         return results[-1]
 
-    monkeypatch.setattr(watchdog, "_health_of", check)
+    monkeypatch.setattr(watchdog.GrpcChecker, "health_of", check)
     return results
 
 
 def test_the_waits_add_up_to_less_than_is_promised():
-    verdict_s = watchdog.ANSWER_S + watchdog.VERDICT_S
-    assert watchdog.PROMPT.check_s + verdict_s < 1.5
+    verdict_s = base.ANSWER_S + base.VERDICT_S
+    assert base.PROMPT.check_s + verdict_s < 1.5
     assert watchdog.STANDBY.check_s + verdict_s < 3
 
 
@@ -98,7 +99,7 @@ def test_the_waits_add_up_to_less_than_is_promised():
 def test_a_call_goes_on_at_another_node(nodes, cable, call, monkeypatch):
     with Client([cable.address, nodes[1].address], timeout_s=NEVER_S) as client:
         with monkeypatch.context() as patient:
-            patient.setattr(watchdog, "VERDICT_S", LONG_S)
+            patient.setattr(base, "VERDICT_S", LONG_S)
             assert write(client)
             client.put("a", "b")
         # A stream begins with a probe of its own, which this node is to pass.
@@ -136,7 +137,7 @@ def test_a_watch_in_haste_moves_and_another_sends_no_check(nodes, cable, monkeyp
         plain = client.watch_keys("lock")
         other.put("lock", "b")
         with monkeypatch.context() as patch:
-            patch.delattr(watchdog.Watchdog, "begin")
+            patch.delattr(base.Watchdog, "begin")
             assert [one.value for one in islice(plain, 2)] == [b"a", b"b"]
         cable.is_pulled = True
         other.put("lock", "c")
@@ -166,18 +167,16 @@ def test_a_slow_disk_gets_checks_and_no_retry(nodes, checks, monkeypatch):
 @pytest.mark.slow
 def test_a_check_that_waits_behind_a_large_request_causes_no_retry(nodes, monkeypatch):
     held, compared = hold_writes(nodes[0], monkeypatch), []
-    health_of, find_better = watchdog._health_of, watchdog.Watchdog._find_better
-    monkeypatch.setattr(watchdog, "VERDICT_S", LONG_S)
+    health_of, find_better = watchdog.GrpcChecker.health_of, base.Watchdog._find_better
+    monkeypatch.setattr(base, "VERDICT_S", LONG_S)
     monkeypatch.setattr(
-        watchdog,
-        "_health_of",
-        lambda channel, timeout_s: (
-            health_of(channel, LONG_S) if timeout_s == LONG_S else watchdog.Health.SILENT
+        watchdog.GrpcChecker,
+        "health_of",
+        lambda checker, channel, timeout_s: (
+            health_of(checker, channel, LONG_S) if timeout_s == LONG_S else base.Health.SILENT
         ),
     )
-    monkeypatch.setattr(
-        watchdog.Watchdog, "_find_better", lambda *given: compared.append(find_better(*given))
-    )
+    monkeypatch.setattr(base.Watchdog, "_find_better", lambda *given: compared.append(find_better(*given)))
     with Client([one.address for one in nodes], timeout_s=NEVER_S) as client:
         client.write("pump", {"bar": 1})
         wait_for("a comparison", lambda: held and compared)
@@ -199,7 +198,7 @@ def test_a_call_leaves_a_node_without_a_majority(nodes, monkeypatch):
 @pytest.mark.slow
 def test_a_call_leaves_for_a_node_that_had_no_leader_when_it_was_first_asked(nodes, checks, monkeypatch):
     hold_writes(nodes[0], monkeypatch)
-    monkeypatch.setattr(watchdog, "COMPARISON_S_MAX", NEVER_S)
+    monkeypatch.setattr(base, "COMPARISON_S_MAX", NEVER_S)
     for one in nodes:
         one.run(partial(one._server._set_health, has_quorum=False))
     with Client([one.address for one in nodes], timeout_s=NEVER_S) as client:
@@ -210,6 +209,45 @@ def test_a_call_leaves_for_a_node_that_had_no_leader_when_it_was_first_asked(nod
 
 
 def test_a_call_that_must_not_be_repeated_is_not_watched(nodes, monkeypatch):
-    monkeypatch.delattr(watchdog.Watchdog, "begin")
+    monkeypatch.delattr(base.Watchdog, "begin")
     with connection.Connection([one.address for one in nodes], timeout_s=LONG_S) as own:
         assert own.call(messages.GET_STATUS, messages.GET_STATUS.request(), is_repeatable=False)
+
+
+@pytest.fixture
+def ports(monkeypatch):
+    """Two web ports, and the event that lets the first one answer its writes."""
+    monkeypatch.setattr(base.hooks, "_close_on_signals", lambda: None)
+    monkeypatch.setattr(base, "ATTEMPT_DELAY_S", LONG_S)
+    monkeypatch.setattr(base, "RESPONSE_TIMEOUT_S", NEVER_S)
+    monkeypatch.setattr(base, "COMPARISON_S_MAX", LONG_S)
+    may_answer = threading.Event()
+    with fake_node() as first, fake_node() as second:
+        first.take = lambda lines, take=first.take: may_answer.wait() and take(lines)
+        yield first, second, may_answer
+        may_answer.set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["hangs", "has no majority"])
+def test_a_writer_goes_on_at_a_healthy_node(ports, fault):
+    first, second, may_answer = ports
+    first.ready = lambda: 503 if fault == "has no majority" else may_answer.wait() and 200
+    with fake_node() as third:
+        third.ready, third.take = (lambda: may_answer.wait() and 200), first.take
+        with base.Writer([first.address, third.address, second.address], spool=None) as writer:
+            writer.write("pump", bar=1)
+            assert writer.flush(20)
+    assert len(second.lines) == 1
+
+
+@pytest.mark.slow
+def test_a_writer_stays_with_a_slow_disk_and_checks_only_while_a_write_is_late(ports, monkeypatch):
+    first, second, may_answer = ports
+    monkeypatch.setattr(base, "ANSWER_S", LONG_S)
+    with base.Writer([first.address, second.address], spool=None) as writer:
+        writer.write("pump", bar=1)
+        wait_for("the checks", lambda: first.checks >= 3)
+        may_answer.set()
+        assert writer.flush(LONG_S)
+    assert (list(first.lines.values()), second.lines, second.checks) == ([1], {}, 0)

@@ -514,8 +514,8 @@ def test_a_child_that_was_forked_while_its_parent_spooled_can_write(tmp_path):
 def test_a_node_that_hangs_is_not_awaited_again_over_a_new_connection(monkeypatch):
     hanging = Mock(**{"getresponse.side_effect": TimeoutError("timed out")})
     node = raftberry_client._Node("127.0.0.1", "")
-    node._connection = hanging
-    monkeypatch.setattr(node, "_connect", lambda: hanging)
+    node.writing.kept = hanging
+    monkeypatch.setattr(node.writing, "_connect", lambda: hanging)
     with pytest.raises(raftberry_client.Unreachable, match="timed out"):
         node.post(b"bar,sensor=pump value=1")
     assert hanging.request.call_count == 1

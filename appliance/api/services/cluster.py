@@ -103,7 +103,7 @@ class ClusterService(Service):
             return live_stream(self.WatchEvents, cluster_pb2.WatchEventsRequest)
         if method.name == "ListEndpoints":
             # Each sensor asks every few seconds.
-            parse = parser(cluster_pb2.ListEndpointsRequest)
+            parse: Callable[[bytes], Any] = parser(cluster_pb2.ListEndpointsRequest)
             return immediate(
                 lambda raw, _context, done: done(self.ListEndpoints(parse(raw))), lambda response: response
             )

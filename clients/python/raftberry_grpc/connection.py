@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 import grpc
 from google.protobuf.message import Message
 
+from raftberry_client import PROMPT, Haste, Watchdog
 from raftberry_grpc import errors, failures
 from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.channels import QUICK_RECONNECT_OPTION, Option, connect_timeout
@@ -25,7 +26,7 @@ from raftberry_grpc.forks import call_in_progress, note_closed, note_opened
 from raftberry_grpc.reasons import EARLY_TOKEN, NO_PLAINTEXT, is_absence, is_lasting, reason_of
 from raftberry_grpc.refusals import ROUND_PAUSE_S, Backoff, Refusals
 from raftberry_grpc.rounds import Rounds
-from raftberry_grpc.watchdog import HEALTH_CHECK, PROMPT, Haste, Watchdog
+from raftberry_grpc.watchdog import HEALTH_CHECK, GrpcChecker
 
 if TYPE_CHECKING:
     from raftberry_grpc.members import Members
@@ -124,7 +125,9 @@ class Connection:
             skips_silent=skips_silent,
         )
         self._backoff = Backoff()
-        self._watchdog = Watchdog(self._open_channel, lambda: (*self.endpoints, *self._rounds.learned))
+        self._watchdog = Watchdog(
+            GrpcChecker(self._open_channel), lambda: (*self.endpoints, *self._rounds.learned)
+        )
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:

@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from typing import Any, Final
 
-from raftberry_client import Column
+from raftberry_client import PROMPT, Column, Haste
 from raftberry_grpc import errors, failures, forks
 from raftberry_grpc.connection import SLOW_CONNECT_TIMEOUT_S, Connection
 from raftberry_grpc.credentials import ClientCredentials
@@ -21,7 +21,6 @@ from raftberry_grpc.members import Members
 from raftberry_grpc.messages import GET_LOCK_TOKEN, LIST_ENDPOINTS
 from raftberry_grpc.refusals import Refusals
 from raftberry_grpc.sending import GrpcTransport
-from raftberry_grpc.watchdog import PROMPT, Haste
 
 POLL_S: Final = 5.0
 """The shortest interval. A node with hundreds of sensors asks for a longer one."""

@@ -10,11 +10,11 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from raftberry_client import Haste
 from raftberry_grpc import errors, failures
 from raftberry_grpc.connection import Connection, Method, Response
 from raftberry_grpc.messages import GET_STATUS
 from raftberry_grpc.refusals import Refusals, may_try_elsewhere
-from raftberry_grpc.watchdog import Haste
 
 # The backoff between reconnects: fast for a simple failover, without spinning during a long outage.
 PAUSE_S_MIN: Final = 0.05

@@ -14,12 +14,12 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, Generic, TypeVar
 
+from raftberry_client import Haste
 from raftberry_grpc import errors, messages
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.failures import without_command_advice
 from raftberry_grpc.queries import readings_of
 from raftberry_grpc.records import Change, Reading, log, with_details
-from raftberry_grpc.watchdog import Haste
 from raftberry_grpc.watcher import PAUSE_S_MAX, raise_if_final, watch_log
 
 Item = TypeVar("Item")
