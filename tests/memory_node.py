@@ -35,6 +35,7 @@ from appliance.replication.options import NodeOptions
 from appliance.replication.writes.outcome import Done
 from appliance.replication.writes.senders import Connection
 from appliance.state import Applied, OperationResult, StateOptions
+from appliance.state.write_operations import Submission
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.encoding.batch import Batch, name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
@@ -222,7 +223,7 @@ class MemoryNode(Node):
 
     def submit(
         self,
-        operation: command_pb2.Operation,
+        operation: Submission,
         done: Done,
         *,
         deadline_ns: int | None,

@@ -18,6 +18,7 @@ from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError, Unauthenticated
 from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, advising_write, token_of
+from appliance.rpc.call import Metadata
 from appliance.rpc.methods import (
     LIST,
     LIST_ENDPOINTS,
@@ -103,13 +104,15 @@ class GatedHandlers(grpc.GenericRpcHandler):
             caller: Caller = _LOCAL
             if self._access and token is Token.OPERATOR:
                 caller = self._access.authorize_operator(
-                    _authorization(handler_call_details), method.removeprefix("/")
+                    authorization_in(handler_call_details.invocation_metadata), method.removeprefix("/")
                 )
             elif self._access:
                 # The SDK asks for the endpoints by itself, which must not use up the rate that its program needs.
                 is_counted = method != LIST_ENDPOINTS.path
                 authorize = self._access.authorize_lock if method in _LOCK_PATHS else self._access.authorize
-                caller = authorize(_authorization(handler_call_details), is_counted=is_counted)
+                caller = authorize(
+                    authorization_in(handler_call_details.invocation_metadata), is_counted=is_counted
+                )
         except Unauthenticated as error:
             return _refusal(advising_write(error) if method in WRITE_PATHS else error)
         except RaftberryError as error:
@@ -129,8 +132,8 @@ class GatedHandlers(grpc.GenericRpcHandler):
         return grpc.unary_stream_rpc_method_handler(begin, None, handler.response_serializer)
 
 
-def _authorization(details: grpc.HandlerCallDetails) -> str | None:
-    for key, value in details.invocation_metadata or ():
+def authorization_in(metadata: Metadata | None) -> str | None:
+    for key, value in metadata or ():
         if key == AUTHORIZATION_KEY and isinstance(value, str):
             return value
     return None

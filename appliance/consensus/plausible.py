@@ -17,6 +17,7 @@ from appliance.errors import Fatal
 from appliance.limits import ENTRY_BYTES_MAX, KIB, SNAPSHOT_CHUNK_BYTES
 from appliance.model import CONFIGURATION, DEFLATED, NO_OP, REGULAR
 from appliance.state.configuration import decode_configuration
+from appliance.state.write_operations import GATHERED_MAX, request_count
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 NUMBER_MAX: Final = 1 << 62
@@ -91,12 +92,17 @@ def _of_forward(sender: int, forward: peer_pb2.Forward) -> str:
     """
     if len(forward.requests) != len(forward.operations) or any(r >= NUMBER_MAX for r in forward.requests):
         return "impossible_forward"
-    for encoded in forward.operations:
+    counts = forward.request_counts[:] or [1] * len(forward.requests)
+    if len(counts) != len(forward.requests):
+        return "impossible_forward"
+    for encoded, count in zip(forward.operations, counts, strict=True):
         try:
             operation = command_pb2.Operation.FromString(encoded)
         except DecodeError:
             return "unreadable_operation"
         if operation.origin_member != sender or len(encoded) > FORWARDED_BYTES_MAX:
+            return "impossible_forward"
+        if count != request_count(operation) or count > GATHERED_MAX:
             return "impossible_forward"
     return ""
 

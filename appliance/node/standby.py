@@ -34,6 +34,7 @@ from appliance.state import OperationResult, StateMachine
 from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
 from appliance.state.retention.policies import PolicyTable
+from appliance.state.write_operations import Submission
 from appliance.storage.store import StoreReader
 from appliance.times.clock import system_clock
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey
@@ -106,7 +107,7 @@ class StandbyNode:
 
     def submit(
         self,
-        operation: command_pb2.Operation,
+        operation: Submission,
         done: Done,
         *,
         deadline_ns: int | None,

@@ -51,6 +51,8 @@ class OperationResult(Struct, frozen=True):
     series_count: int = 0
     skipped_count: int = 0
     correction_id: int = 0
+    of_writes: tuple[OperationResult, ...] = ()
+    """The result of each write of a WriteGathered. Empty if all took effect."""
 
     @property
     def is_duplicate(self) -> bool:
@@ -78,7 +80,10 @@ class KeyChange(Struct, frozen=True, gc=False):
 
 
 class EntryOutcome(Struct, frozen=True, gc=False):
-    """The operations of an entry that took effect: all except the skipped ordinals, which ascend."""
+    """The operations of an entry that took effect: all except the skipped ordinals.
+
+    A write within a WriteGathered is skipped by its `gathered_ordinal`.
+    """
 
     index: int
     skipped: tuple[int, ...] = ()

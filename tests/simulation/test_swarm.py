@@ -48,6 +48,7 @@ OFTEN = {
         "fault_stall_disk",
         "checked_hashes",
         "log_write_batch",
+        "log_write_gathered",
         "log_write_one",
         "log_texts",
         "log_origins",

@@ -252,7 +252,7 @@ class Client:
         self._attempt(attempted, operation, key, attempts)
 
     def _submit(self, process: Process, sent: Sent, deadline_ns: int, request: _Request) -> None:
-        operation = sent.operation(process) if isinstance(sent, Write) else sent
+        operation = sent.submission(process) if isinstance(sent, Write) else sent
         process.core.submit(operation, deadline_ns, partial(self._answer, request))
 
     def _judge(

@@ -14,7 +14,11 @@ from appliance import limits
 from appliance.model import ValueType
 from appliance.names.origins import FieldType, Origin
 from appliance.state.operations import encode_columns, write_readings
+from appliance.state.producers import producer_key
+from appliance.state.write_operations import SmallWrite, Submission
+from appliance.tsdb.encoding.batch_codec import encode_series, encode_times
 from appliance.tsdb.head import CHUNK_READINGS_MIN
+from appliance.tsdb.series.fingerprints import fingerprint
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Process
 from tests.state.alarms.batches import Reading, batch_of
@@ -66,6 +70,22 @@ class Write(Struct):
             self.token,
         )
         return operation
+
+    def submission(self, process: Process) -> Submission:
+        """Return what a node submits: a SmallWrite where one fits, as for a request by gRPC. Raises NotApplied."""
+        batch = batch_of(self.readings, process.core.state)
+        is_small = len(self.readings) < limits.ENCODE_READINGS_MIN
+        if not (self.is_batch and is_small) or batch.names or batch.texts or batch.origins:
+            return self.operation(process)
+        keys = [key for key, _ in groupby(one.key for one in self.readings)]
+        return SmallWrite(
+            encode_series(batch.series),
+            encode_times(batch.times),
+            batch.bits.tobytes(),
+            producer_key(self.producer_id, self.token),
+            self.sequence,
+            fingerprint(batch, keys) if self.sequence else 0,
+        )
 
 
 def _columns(run: list[Reading]) -> command_pb2.SeriesColumns:

@@ -168,6 +168,7 @@ TESTED_ELSEWHERE = {
     "write",
     "write_listed",
     "write_one",
+    "write_gathered",
     "write_batch",
     "roll_up",
     "turn_alarms",

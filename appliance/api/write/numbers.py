@@ -1,13 +1,12 @@
 """Reads a request with a few elements of numbers in place, without protobuf.
 
-Sensors send one reading, and loggers send long columns of a few series. For both, parsing and numpy's calls would
+Sensors send a few readings, and loggers send long columns of a few series. For both, parsing and numpy's calls would
 cost more than the rest of the conversion. The readers return None for any other request, and refuse nothing. They do
 not check keys: the caller takes only those of series that exist. Pure functions.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,7 +14,6 @@ from google.protobuf.message import DecodeError
 from msgspec import Struct
 
 from appliance import limits
-from appliance.api.readings_bytes import TIME_TAG, VALUE_TAGS
 from appliance.api.write.layout import ELEMENTS_MIN
 from appliance.api.write.message_parts import PART_BYTES, varint_at
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
@@ -25,18 +23,12 @@ from raftberry.internal.v1 import wire_pb2
 _READINGS_TAG: Final = 0x0A
 _TIMES_TAG: Final = 0x22
 _KINDS: Final = {0x2A: FLOAT_KIND, 0x32: INTEGER_KIND}
-_SINGLE_KINDS: Final = {tag: kind for kind, tag in VALUE_TAGS.items()}
-_COLUMN_OF_ONE: Final = struct.Struct("<Hq")
-"""A packed column of one reading: tag and length, then its eight bytes."""
 
-_KEY_BYTES_MIN: Final = 6
-"""The size of the shortest key: tag, length and one byte for each of sensor and metric."""
+Place = tuple[int, int, int, int]
+"""The offsets at which the times of an element begin and end, and those of its values."""
 
-Single = tuple[SeriesKey, int, int | None, int, int]
-"""Key, kind, time if there is one, and bits of a reading, and the offset at which its element ends."""
-
-Numbers = tuple[SeriesKey, int, memoryview, memoryview, tuple[int, int, int]]
-"""Key, kind, times and values of an element, and the offsets of its times, its values and its end."""
+Numbers = tuple[SeriesKey, int, memoryview, memoryview, Place]
+"""Key, kind, times and values of an element, and their place. A single reading may lack its time."""
 
 
 class FewElements(Struct, frozen=True):
@@ -48,47 +40,21 @@ class FewElements(Struct, frozen=True):
     counts: Sequence[int]
     times: Sequence[memoryview]
     values: Sequence[memoryview]
-    places: Sequence[tuple[int, int, int]]
+    places: Sequence[Place]
     producer_id: str
     sequence: int
 
     @property
     def is_small(self) -> bool:
-        """Whether it makes a batch that is too short to be compressed. One reading has an operation of its own."""
-        return 1 < sum(self.counts) < limits.ENCODE_READINGS_MIN
-
-
-def read_single(raw: bytes) -> Single | None:
-    """Decode a WriteRequest that holds exactly one number, without protobuf. None for any other request."""
-    if not _KEY_BYTES_MIN < len(raw) <= PART_BYTES or raw[0] != _READINGS_TAG:
-        return None
-    begin = 2
-    end = raw[1] + 2
-    if end > 129:  # The element's length is a varint of two bytes.
-        begin = 3
-        end += (raw[2] << 7) - 127
-    value_at = end - _COLUMN_OF_ONE.size
-    if value_at < begin + _KEY_BYTES_MIN:
-        return None
-    if len(raw) != end and (len(raw) < end or raw[end] == _READINGS_TAG):
-        return None  # The element is cut off, or another follows.
-    tag, bits = _COLUMN_OF_ONE.unpack_from(raw, value_at)
-    kind = _SINGLE_KINDS.get(tag)
-    if kind is None:
-        return None
-    time_at = value_at - _COLUMN_OF_ONE.size
-    if time_at > begin:
-        # No name holds the second byte of this tag, so the end of a key cannot look like a time.
-        tag, time = _COLUMN_OF_ONE.unpack_from(raw, time_at)
-        if tag == TIME_TAG:
-            return raw[begin:time_at], kind, time, bits, end
-    return raw[begin:value_at], kind, None, bits, end
+        """Whether it makes a SmallWrite: it is too short to be compressed, and has all times or needs only one."""
+        is_of_one_moment = not any(self.times) and len(set(self.ids)) == len(self.ids)
+        return sum(self.counts) < limits.ENCODE_READINGS_MIN and (all(self.times) or is_of_one_moment)
 
 
 def read_few(raw: bytes) -> tuple[list[Numbers], int] | None:
     """Decode the leading elements of a WriteRequest in place, and return them with the offset at which they end.
 
-    None unless they are fewer than ELEMENTS_MIN, and all hold numbers with times.
+    None unless they are fewer than ELEMENTS_MIN, and all hold numbers.
     """
     elements: list[Numbers] = []
     view = memoryview(raw)
@@ -104,16 +70,20 @@ def read_few(raw: bytes) -> tuple[list[Numbers], int] | None:
             size, at = varint_at(raw, key_at + 1)
             size, at = varint_at(raw, at + size + 1)
             key_end = at + size
-            size, time_at = varint_at(raw, key_end + 1)
-            value_size, value_at = varint_at(raw, time_at + size + 1)
-            kind = _KINDS.get(raw[time_at + size])
-            if raw[key_end] != _TIMES_TAG or kind is None or not value_at + size == end <= len(raw):
+            time_size, time_at = varint_at(raw, key_end + 1)
+            is_timed = raw[key_end] == _TIMES_TAG
+            if not is_timed:
+                time_size, time_at = 0, key_end
+            time_end = time_at + time_size
+            size, value_at = varint_at(raw, time_end + 1)
+            kind = _KINDS.get(raw[time_end])
+            if kind is None or not value_at + size == end <= len(raw):
                 return None
-            if value_size != size or not size or size & 7:
+            if size != (time_size if is_timed else 8) or not size or size & 7:
                 return None
             size_bytes += size
-            times, values = view[time_at : time_at + size], view[value_at:end]
-            elements.append((raw[key_at:key_end], kind, times, values, (time_at, value_at, end)))
+            times, values = view[time_at:time_end], view[value_at:end]
+            elements.append((raw[key_at:key_end], kind, times, values, (time_at, time_end, value_at, end)))
     except DecodeError:
         return None
     return (elements, end) if 0 < size_bytes <= 8 * limits.READINGS_PER_REQUEST_MAX else None

@@ -83,7 +83,7 @@ class Usage:
         use.agent = agent[:AGENT_CHARACTERS_MAX]
         return record.name
 
-    def name_of(self, authorization: str) -> str:
+    def name_of(self, authorization: str | None) -> str:
         """Return the name of the token in `Bearer TOKEN`, or "". It tells senders apart where none needs a token."""
         record = self._table().by_hash.get(_digest(authorization)) if authorization else None
         return record.name if record else ""

@@ -28,10 +28,10 @@ class Refuse(Protocol):
 class FollowerProposals:
     def __init__(self, refuse: Refuse) -> None:
         self._refuse = refuse
-        self._queue: deque[bytes] = deque()
-        """The operations that were forwarded in `_term`."""
+        self._queue: deque[tuple[bytes, int]] = deque()
+        """The operations that were forwarded in `_term`, each with the number of its requests."""
 
-        self._bytes = 0
+        self._bytes = self._request_count = 0
         self._reports: dict[MemberId, bytes] = {}
         """One report of each sender passes the queue and its limits. If it is late, the leader notifies again."""
 
@@ -42,7 +42,7 @@ class FollowerProposals:
 
     @property
     def count(self) -> int:
-        return len(self._queue) + len(self._reports)
+        return self._request_count + len(self._reports)
 
     def put(self, member: MemberId, frame: peer_pb2.Frame, *, no_room: str) -> None:
         """Queue a follower's forwarded operations. Skip duplicates, and refuse those beyond the queue's limits.
@@ -52,20 +52,22 @@ class FollowerProposals:
         self.entered_term(frame.term)
         overloaded: list[int] = []
         without_space: list[int] = []
-        for request, operation in zip(frame.forward.requests[:], frame.forward.operations[:], strict=True):
+        for requests, operation in zip(requests_of(frame.forward), frame.forward.operations[:], strict=True):
+            request = requests[0]
             if self.has_taken(member, frame.boot_count, request):
                 continue
-            self._taken[member] = (frame.boot_count, request)
+            self._taken[member] = (frame.boot_count, requests[-1])
             if operation.startswith(_REPORT_TAG) and member not in self._reports:
                 self._reports[member] = operation
                 continue
             if no_room and needs_space(command_pb2.Operation.FromString(operation)):
-                without_space.append(request)
+                without_space += requests
                 continue
-            if len(self._queue) >= PROPOSALS_PENDING_MAX or self._bytes > PROPOSALS_PENDING_BYTES_MAX:
-                overloaded.append(request)
+            if self._request_count >= PROPOSALS_PENDING_MAX or self._bytes > PROPOSALS_PENDING_BYTES_MAX:
+                overloaded += requests
                 continue
-            self._queue.append(operation)
+            self._queue.append((operation, len(requests)))
+            self._request_count += len(requests)
             self._bytes += len(operation)
         if overloaded:
             self._refuse(member, overloaded, is_overload=True)
@@ -85,10 +87,11 @@ class FollowerProposals:
     def fill(self, entry: NextEntry, term: int) -> None:
         """Move this term's operations into `entry`, in their order, while they fit."""
         queue = self._queue
-        while queue and term == self._term and entry.has_capacity(len(queue[0])):
-            operation = queue.popleft()
+        while queue and term == self._term and entry.has_capacity(len(queue[0][0]), queue[0][1]):
+            operation, count = queue.popleft()
+            self._request_count -= count
             self._bytes -= len(operation)
-            entry.add(operation)
+            entry.add(operation, count)
 
     def entered_term(self, term: int) -> None:
         """Discard the queued operations if the term has changed. Their senders will forward them again."""
@@ -96,4 +99,11 @@ class FollowerProposals:
             self._term = term
             self._queue.clear()
             self._reports.clear()
-            self._bytes = 0
+            self._bytes = self._request_count = 0
+
+
+def requests_of(forward: peer_pb2.Forward) -> list[range]:
+    """Return the request numbers of each forwarded operation. Gathered writes have one each."""
+    firsts = forward.requests[:]
+    counts = forward.request_counts[:] or [1] * len(firsts)
+    return [range(first, first + count) for first, count in zip(firsts, counts, strict=True)]

@@ -14,9 +14,9 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.replication.writes.outcome import Done, Outcome
-from appliance.replication.writes.senders import REMEMBERED_MAX, Connection
+from appliance.replication.writes.senders import REMEMBERED_MAX, Connection, subject_of
+from appliance.state.write_operations import SmallWrite, Submission
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
-from raftberry.internal.v1 import command_pb2
 
 SHARED_NS: Final = 10 * SECOND_NS
 """The time for which a connection counts as shared after two of its writes have overlapped."""
@@ -35,9 +35,7 @@ class Pauses:
         self._now_ns = now_ns
         self._activities: dict[Hashable, _Activity] = {}
 
-    def measure(
-        self, connection: Connection | None, operation: command_pb2.Operation, done: Done
-    ) -> tuple[int, Done]:
+    def measure(self, connection: Connection | None, operation: Submission, done: Done) -> tuple[int, Done]:
         """Return the pause before a write, and a wrapper of `done` that notes the answer.
 
         Operations of one kind without a connection count as if they had the same.
@@ -46,15 +44,15 @@ class Pauses:
         activities = self._activities
         if len(activities) >= REMEMBERED_MAX:
             activities.clear()
-        key = connection or operation.WhichOneof("kind")
+        key = connection or (
+            "write_batch" if isinstance(operation, SmallWrite) else operation.WhichOneof("kind")
+        )
         sender = line = activities.get(key) or activities.setdefault(key, _Activity())
         if line.is_waiting:
             line.shared_until_ns = now_ns + SHARED_NS
         if now_ns < line.shared_until_ns or line.last_ns == -TIME_MAX:
             origin = connection.address if connection else key
-            series = hash(
-                (origin, operation.write_one.series, operation.write_batch.series, operation.put.key)
-            )
+            series = hash((origin, subject_of(operation)))
             sender = activities.setdefault(series, _Activity(line.last_ns))
         pause_ns = now_ns - sender.last_ns
         line.last_ns = sender.last_ns = now_ns

@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from appliance.state.write_operations import SmallWrite, Submission
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
-from raftberry.internal.v1 import command_pb2
 
 FREQUENT_NS: Final = 1_250 * MILLISECOND_NS
 """The pause after an answer below which a sender is frequent. It includes a script that sleeps for a second."""
@@ -56,6 +56,13 @@ class Connection(NamedTuple):
     """The client's host, with its token."""
 
     port: Hashable
+
+
+def subject_of(operation: Submission) -> Hashable:
+    """Return the series or the key that an operation writes, by which senders are told apart."""
+    if isinstance(operation, SmallWrite):
+        return operation.series
+    return operation.write_batch.series or operation.write_one.series or operation.put.key
 
 
 class _Address(Struct):
@@ -102,9 +109,7 @@ class SenderRates:
 
         self._addresses: dict[Hashable, _Address] = {}
 
-    def note_write(
-        self, connection: Connection, operation: command_pb2.Operation, now_ns: int, entry_ns: int
-    ) -> bool:
+    def note_write(self, connection: Connection, operation: Submission, now_ns: int, entry_ns: int) -> bool:
         """Record a write, and return whether its sender is frequent, so that it must not wait for a group commit.
 
         entry_ns: the time of the last applied entry.
@@ -119,7 +124,7 @@ class SenderRates:
         if max(len(answered) + 2, len(self._addresses) + 1) > REMEMBERED_MAX:
             self._forget(since_ns)
         address = self._addresses.setdefault(connection.address, address or _Address(since_ns))
-        series = hash((connection.address, operation.write_one.series, operation.write_batch.series))
+        series = hash((connection.address, subject_of(operation)))
         is_frequent = self._is_one_busy_sender(address, now_ns, entry_ns)
         is_frequent |= answered.get(series, since_ns) > since_ns
         if not is_frequent and address.waits_since_ns <= entry_ns:

@@ -20,13 +20,13 @@ from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Rule
 from appliance.state.keys import KEY_KINDS
 from appliance.state.legacy_operations import batch_by_ref
+from appliance.state.write_operations import SmallWrite, Submission
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.batch_codec import decode_batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, names_of
 from appliance.tsdb.series.batch_writes import keys_of
 from appliance.tsdb.series.table import SeriesTable
-from raftberry.internal.v1 import command_pb2
 
 READINGS_MAX: Final = 500
 """The most readings that are checked. It is done one by one on the event loop, before each write."""
@@ -50,9 +50,12 @@ class AlarmForecast:
         self._rules = rules
         self._instances = instances
 
-    def change_by(self, operation: command_pb2.Operation) -> AlarmChange:
+    def change_by(self, submission: Submission) -> AlarmChange:
         """Predict whether an operation would turn an alarm instance bad or good. Writes of keys never do."""
-        if not self._rules.states or operation.WhichOneof("kind") in KEY_KINDS:
+        if not self._rules.states:
+            return AlarmChange.NO
+        operation = submission.operation() if isinstance(submission, SmallWrite) else submission
+        if operation.WhichOneof("kind") in KEY_KINDS:
             return AlarmChange.NO
         write = operation.write_batch
         try:

@@ -35,7 +35,7 @@ async def test_a_write_answers_with_index_term_and_duplicate(api: Api) -> None:
     first = await api.call(WRITE, readings=[READINGS], producer_id="p", sequence=5)
     assert (first.index, first.term, first.duplicate) == (api.node.state.position.index, 1, False)
     assert (await api.call(WRITE, readings=[READINGS], producer_id="p", sequence=5)).duplicate
-    assert [one.WhichOneof("kind") for one in api.node.operations] == ["write_batch", "write_one"]
+    assert [one.WhichOneof("kind") for one in api.node.operations] == ["write_batch"]
     (latest,) = await api.call(GET_LATEST)
     assert (list(latest.readings), latest.index, latest.term) == (
         [READINGS],

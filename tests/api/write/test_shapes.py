@@ -65,6 +65,7 @@ class Token:
     """A caller that may write all sensors but one. It records what it is asked."""
 
     is_limited = True
+    name = "token"
 
     def __init__(self, denied=""):
         self.denied = denied
@@ -112,7 +113,6 @@ def test_a_damaged_request_has_the_outcome_of_reading_it_one_by_one(monkeypatch,
         found = outcome(node, raw)
         with monkeypatch.context() as patch:
             patch.setattr(layout, "ELEMENTS_MIN", 10**6)
-            patch.setattr(write_request, "read_single", lambda _: None)
             patch.setattr(write_request, "read_few", lambda _: None)
             patch.setattr(node, "requests", write_request.WriteRequests(node))
             assert outcome(node, raw) == found
@@ -214,7 +214,7 @@ def test_a_single_number_is_written_without_a_batch(monkeypatch, sensor, times):
     node = WritingNode()
     readings = Readings(sensor=sensor, metric="m", time_unix_nano=times, int_value=[-3])
     node.write(request_of(readings))
-    monkeypatch.delattr(write_request, "read_few")
+    monkeypatch.delattr(write_request, "Batch")
     assert written_rows(node, request_of(readings, sequence=4)) == [(sensor, "m", *(times or [NOW]), -3)]
     with pytest.raises(PermissionDenied):
         node.convert(request_of(readings), Token(denied=sensor))

@@ -11,6 +11,7 @@ from appliance.api.write.request import WriteRequests
 from appliance.errors import NotApplied
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.state import Applied, EntryEffects, StateMachine, effects
+from appliance.state.write_operations import SmallWrite
 from appliance.times.time_slice import finish
 from appliance.tsdb.encoding.series_keys import varint
 from raftberry.internal.v1 import command_pb2
@@ -39,7 +40,8 @@ class WritingNode:
         return NOW
 
     def convert(self, raw: bytes, caller: Caller = EVERYONE) -> command_pb2.Operation:
-        return self.requests.at_once(raw, caller) or finish(self.requests.steps(raw, caller))
+        write = self.requests.at_once(raw, caller) or finish(self.requests.steps(raw, caller))
+        return write.operation() if isinstance(write, SmallWrite) else write
 
     def write(self, raw: bytes) -> Applied:
         """Convert and apply a request. Raises the error of a refused one."""

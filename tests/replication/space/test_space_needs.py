@@ -14,7 +14,7 @@ from tests.memory_node import memory_cluster
 
 # tests/state/broker divides change_broker by its changes. Without any, it needs space.
 NEEDS_SPACE = {
-    *("write", "write_one", "write_batch", "change_broker"),
+    *("write", "write_one", "write_batch", "write_gathered", "change_broker"),
     *("put", "set_series", "set_discovery", "set_feeds", "add_origins"),
 }
 DELETES_READINGS = {"delete_series", "delete_listed_series", "delete_readings", "drop_readings"}

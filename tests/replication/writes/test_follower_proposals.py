@@ -28,7 +28,9 @@ def forward(term: int, *requests: int, boot: int = 1) -> peer_pb2.Frame:
 
 def drain(queue: FollowerProposals, term: int) -> list[bytes]:
     taken = []
-    queue.fill(SimpleNamespace(has_capacity=lambda _: True, add=taken.append), term)
+    queue.fill(
+        SimpleNamespace(has_capacity=lambda *_: True, add=lambda operation, _: taken.append(operation)), term
+    )
     return taken
 
 
@@ -69,3 +71,16 @@ def test_a_full_queue_names_the_numbers_that_it_refuses() -> None:
     queue = FollowerProposals(refusals)
     queue.put(PEER, forward(2, *range(1, PROPOSALS_PENDING_MAX + 3)), no_room="")
     assert refusals.seen == [([PROPOSALS_PENDING_MAX + 1, PROPOSALS_PENDING_MAX + 2], True)]
+
+
+def test_gathered_writes_are_counted_and_refused_one_by_one_and_never_taken_again_singly(monkeypatch) -> None:
+    monkeypatch.setattr("appliance.replication.writes.follower_proposals.PROPOSALS_PENDING_MAX", 3)
+    refusals = Refusals()
+    queue = FollowerProposals(refusals)
+    gathered = forward(2, 1, 4)
+    gathered.forward.request_counts.extend([3, 2])
+    queue.put(PEER, gathered, no_room="")
+    assert (queue.count, refusals.seen) == (3, [([4, 5], True)])
+    assert drain(queue, 2) == [bytes([1])]
+    queue.put(PEER, forward(2, 1, 2, 3, 4, 5, 6), no_room="")
+    assert drain(queue, 2) == [bytes([6])]

@@ -11,6 +11,7 @@ from appliance.replication.writes.next_entry import NextEntry
 from appliance.replication.writes.outcome import Outcome
 from appliance.replication.writes.proposals import Proposals
 from appliance.state import OperationResult
+from appliance.state.write_operations import GATHERED_MAX, SmallWrite, gathered_writes
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import columns
 
@@ -44,7 +45,7 @@ def applied(index: int, error: NotApplied | None = None) -> OperationResult:
 def again(proposals: Proposals, term: int) -> list[tuple[int, bytes]]:
     taken = []
     while proposals.peek_again(term) is not None:
-        taken.append(proposals.take_again())
+        taken.append(proposals.take_again()[:2])
     return taken
 
 
@@ -55,7 +56,7 @@ class BatchOfOne(NextEntry):
 
 def take(proposals: Proposals, term: int, *, is_forwarded: bool) -> tuple[int, bytes]:
     (taken,) = proposals.fill(BatchOfOne(), term, is_forwarded=is_forwarded)
-    return taken
+    return taken[:2]
 
 
 def test_writes_that_are_refused_frame_by_frame_keep_their_order() -> None:
@@ -65,7 +66,7 @@ def test_writes_that_are_refused_frame_by_frame_keep_their_order() -> None:
     proposals.refused([second], is_overload=False)
     proposals.entered_term(4)
     sent = proposals.fill(NextEntry(), 4, is_forwarded=True)
-    assert [command_pb2.Operation.FromString(encoded).put.key for _, encoded in sent] == list("abcd")
+    assert [command_pb2.Operation.FromString(encoded).put.key for _, encoded, _ in sent] == list("abcd")
 
 
 def test_an_operation_carries_its_origin() -> None:
@@ -123,7 +124,7 @@ def test_a_resent_write_that_does_not_fit_keeps_its_place_and_number() -> None:
     proposals, _ = make(put("a"), put("b"), put("c"))
     numbers = [take(proposals, 3, is_forwarded=True)[0] for _ in range(3)]
     proposals.resend(3)
-    first, _ = proposals.take_again()
+    first = proposals.take_again().request
     second, _ = proposals.take_again()
     proposals.not_sent([first, second])
     proposals.applied(second, applied(9))
@@ -244,3 +245,42 @@ def test_a_write_is_sent_again_by_name_when_its_series_was_deleted() -> None:
     proposals.applied(second, applied(6))
     assert [outcome.index for outcome in outcomes if isinstance(outcome, OperationResult)] == [6]
     assert not len(proposals)
+
+
+def small(sequence: int) -> SmallWrite:
+    return SmallWrite(b"series", b"times", bytes(8), "p*token", sequence, 1, 2)
+
+
+def gather_all(proposals: Proposals, term: int) -> list[tuple[int, list[int]]]:
+    """Return the first request number of each operation that is sent, with the sequences that it gathers."""
+    sent = proposals.fill(NextEntry(), term, is_forwarded=True, may_gather=True)
+    operations = [command_pb2.Operation.FromString(one.encoded) for one in sent]
+    return [(one.origin_request, [write.sequence for write in gathered_writes(one)]) for one in operations]
+
+
+def test_only_small_writes_that_follow_each_other_are_gathered() -> None:
+    proposals, _ = make(small(1), small(2), put(), small(3), put(), small(4), small(5))
+    assert gather_all(proposals, 1) == [(1, [1, 2]), (3, []), (4, []), (5, []), (6, [4, 5])]
+
+
+@pytest.mark.parametrize(("more", "counts"), [(-1, [255]), (0, [256]), (2, [256, 2])])
+def test_an_operation_gathers_a_limited_number_of_writes(more: int, counts: list[int]) -> None:
+    proposals, _ = make(*map(small, range(1, GATHERED_MAX + more + 1)))
+    assert [len(sequences) for _, sequences in gather_all(proposals, 1)] == counts
+
+
+def test_a_gathered_write_has_its_own_deadline_and_is_sent_again_under_its_own_number() -> None:
+    proposals, outcomes = make(small(1))
+    proposals.submit(small(2), 5, outcomes.append)
+    proposals.submit(small(3), 1_000, outcomes.append)
+    gather_all(proposals, 1)
+    proposals.expire(5, "late")
+    assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
+    proposals.resend(1)
+    resent = [command_pb2.Operation.FromString(encoded) for _, encoded in again(proposals, 1)]
+    assert [(one.origin_request, one.sequence, one.token) for one in resent] == [
+        (1, 1, "token"),
+        (3, 3, "token"),
+    ]
+    proposals.entered_term(2)
+    assert gather_all(proposals, 2) == [(4, [1, 3])]

@@ -88,6 +88,7 @@ class Reference:
         self.signatures.append(signature(applied))
         if applied.command is None:
             return
+        self.counts["write_gathered"] += sum(one.HasField("write_gathered") for one in applied.operations)
         for operation, result in zip(applied.command.operations, applied.results, strict=True):
             self._check_once(operation, result)
             if result.verdict is Verdict.APPLIED:

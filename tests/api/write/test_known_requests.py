@@ -7,8 +7,8 @@ import random
 import pytest
 
 from appliance import limits
+from appliance.api.write import known_requests
 from appliance.api.write import request as write_request
-from appliance.api.write import small_requests
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.access.access import EVERYONE
 from appliance.state.operations import delete_series
@@ -96,10 +96,10 @@ def test_a_known_message_is_checked_for_its_token_its_producer_and_after_a_delet
 
 
 def test_the_forms_of_many_sensors_stay_within_their_limit(monkeypatch):
-    monkeypatch.setattr(small_requests, "SMALL_BYTES_MAX", 10 * limits.KIB)
+    monkeypatch.setattr(known_requests, "KNOWN_BYTES_MAX", 10 * limits.KIB)
     rng, node = random.Random(5), WritingNode()
     requests = [request_of(*message(rng, [1] * 5, sensor=f"s{number}")) for number in range(20)]
     node.write(b"".join(requests))
     for raw in requests * 2:
         assert node.convert(raw) == read_generally(node, raw)
-    assert 0 < len(node.requests._small._forms) < 6
+    assert 0 < len(node.requests._known._seen) < 6
