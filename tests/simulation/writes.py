@@ -22,6 +22,7 @@ from appliance.tsdb.series.fingerprints import fingerprint
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Process
 from tests.state.alarms.batches import Reading, batch_of
+from tests.state.single_numbers import one_operation
 
 Series = tuple[str, str, type[float | int | str]]
 """Sensor, metric, and the type of the values."""
@@ -57,7 +58,15 @@ class Write(Struct):
         """Return the operation that a node makes. Raises NotApplied."""
         state = process.core.state
         has_text = any(isinstance(one.value, str) for one in self.readings)
-        if self.is_batch or has_text:
+        series_id = state.series_id(self.readings[0].key)
+        if (
+            len(self.readings) == 1
+            and series_id
+            and not (has_text or self.is_batch or self.readings[0].origin)
+        ):
+            batch = batch_of(self.readings, state)
+            operation = one_operation(series_id, batch.times.item(), batch.bits.item())
+        elif self.is_batch or has_text:
             operation = state.write_operation(
                 batch_of(self.readings, state), has_sequence=bool(self.sequence)
             )

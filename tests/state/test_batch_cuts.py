@@ -28,9 +28,10 @@ from appliance.storage.store import Store
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.head import CHUNK_READINGS_MIN
 from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.batches import Reading, write_batch
+from tests.state.alarms.batches import Reading, batch_of, write_batch
 from tests.state.alarms.home import LEADER, MINUTE, PHONE, SECOND, YEAR_2036
 from tests.state.fakes import NOW, Cluster
+from tests.state.single_numbers import one_operation
 
 STEPS = 40
 
@@ -121,7 +122,7 @@ class Trial:
         cuts = sorted({0, len(readings), *rng.choices(range(len(readings)), k=rng.choice((0, 0, 1, 5)))})
         parts = [readings[begin:end] for begin, end in pairwise(cuts)]
         batches = [write_batch(self.batched.state, part, by_ref=rng.random() < 0.7) for part in parts]
-        singles = [write_batch(self.single.state, [one]) for one in readings]
+        singles = [self._alone(one) for one in readings]
         elapsed_ns = rng.choice((0, SECOND))
         for node, operations in ((self.batched, batches), (self.single, singles)):
             assert {one.verdict for one in self._apply(node, operations, elapsed_ns).results} == {
@@ -129,6 +130,13 @@ class Trial:
             }
             self.kinds.update(str(operation.WhichOneof("kind")) for operation in operations)
         self.kinds["run"] += sum(len(operation.write_batch.runs) for operation in batches)
+
+    def _alone(self, reading: Reading) -> command_pb2.Operation:
+        """Return the write of one reading: a batch, or at even times the form that 0.8.0 has for a number."""
+        batch = batch_of([reading], self.single.state)
+        if reading.time % 2 or batch.names or batch.texts or batch.origins:
+            return self.single.state.write_operation(batch)
+        return one_operation(batch.series.item(), reading.time, batch.bits.item())
 
     def _run(self) -> Iterator[Reading]:
         """Yield some readings of one series. Each metric has numbers of one type, and text."""

@@ -95,12 +95,13 @@ def test_a_single_reading_is_seen_with_its_type_also_after_its_series_is_deleted
     )
 
 
-@pytest.mark.parametrize(("count", "kind"), [(2, "write_batch"), (1, "write_one")])
-def test_a_write_by_name_is_proposed_by_ref(count, kind):
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_write_by_name_is_proposed_by_ref(count):
     node = Cluster()
     by_name = write([1, 2][:count], [1.0] * count)
     node.commit(by_name)
-    assert node.state.with_refs(by_name).WhichOneof("kind") == kind
+    by_ref = node.state.with_refs(by_name).write_batch
+    assert (by_ref.count, by_ref.names) == (count, [])
 
 
 def test_the_loop_gets_a_turn_after_the_fingerprint_and_after_each_series_that_is_packed():

@@ -62,7 +62,7 @@ def subject_of(operation: Submission) -> Hashable:
     """Return the series or the key that an operation writes, by which senders are told apart."""
     if isinstance(operation, SmallWrite):
         return operation.series
-    return operation.write_batch.series or operation.write_one.series or operation.put.key
+    return operation.write_batch.series or operation.put.key
 
 
 class _Address(Struct):

@@ -19,7 +19,6 @@ from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Rule
 from appliance.state.keys import KEY_KINDS
-from appliance.state.legacy_operations import batch_by_ref
 from appliance.state.write_operations import SmallWrite, Submission
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.batch_codec import decode_batch
@@ -59,12 +58,9 @@ class AlarmForecast:
             return AlarmChange.NO
         write = operation.write_batch
         try:
-            if operation.HasField("write_one"):
-                batch = batch_by_ref(operation)
-            elif 0 < write.count + sum(run.count for run in write.runs) <= READINGS_MAX:
-                batch = decode_batch(write).batch
-            else:
+            if not 0 < write.count + sum(run.count for run in write.runs) <= READINGS_MAX:
                 return AlarmChange.UNKNOWN
+            batch = decode_batch(write).batch
             keys = keys_of(self._series.stats, batch.series, batch.names)
         except NotApplied:
             return AlarmChange.YES

@@ -16,7 +16,6 @@ from appliance.state import StateMachine
 from appliance.state.operations import encode_command, raise_feature_level
 from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.state.settings.operations import name_serving, set_broker
-from appliance.state.write_operations import one_operation
 from appliance.storage.overlay import Overlay
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR, placeholder
@@ -30,6 +29,7 @@ from tests.state.broker import changes as broker
 from tests.state.fakes import NOW, FakeReader, write
 from tests.state.releases import replay as release
 from tests.state.releases.recordings import OLDER_LEVELS, recorded
+from tests.state.single_numbers import one_operation
 
 pytestmark = pytest.mark.slow
 

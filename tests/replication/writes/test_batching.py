@@ -18,9 +18,9 @@ from appliance.replication.writes.batching import (
 )
 from appliance.replication.writes.pauses import Pauses
 from appliance.replication.writes.senders import REMEMBERED_MAX, Connection
-from appliance.state.write_operations import one_operation
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import MILLISECOND_NS, cluster, put
+from tests.state.single_numbers import one_number
 
 ROUND_NS = 9 * MILLISECOND_NS
 PORTS = {"own": lambda sender, _: sender, "shared": lambda *_: 0, "new": lambda _, now_ns: now_ns}
@@ -42,7 +42,7 @@ def rates(pauses_ms, ports="own", seconds=10):
         if kind == "write":
             connection = Connection("host", PORTS[ports](sender, now_ns))
             pause_ns, done = pauses.measure(
-                connection, one_operation(sender + 1 << 2, 1, 1), partial(answered, sender)
+                connection, one_number(sender + 1 << 2, 1, 1), partial(answered, sender)
             )
             batching.add(pause_ns)
             queue.append(done)

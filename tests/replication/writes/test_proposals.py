@@ -125,7 +125,7 @@ def test_a_resent_write_that_does_not_fit_keeps_its_place_and_number() -> None:
     numbers = [take(proposals, 3, is_forwarded=True)[0] for _ in range(3)]
     proposals.resend(3)
     first = proposals.take_again().request
-    second, _ = proposals.take_again()
+    second = proposals.take_again().request
     proposals.not_sent([first, second])
     proposals.applied(second, applied(9))
     assert [number for number, _ in again(proposals, 3)] == [numbers[0], numbers[2]]

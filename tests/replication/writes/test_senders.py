@@ -9,8 +9,8 @@ import pytest
 
 from appliance.replication.writes.group_commit import REQUEST_WAIT_NS_MAX as WAIT_NS
 from appliance.replication.writes.senders import FREQUENT_NS, REMEMBERED_MAX, Connection, SenderRates
-from appliance.state.write_operations import one_operation
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from tests.state.single_numbers import one_number
 
 COMMIT_NS = 5 * MILLISECOND_NS
 
@@ -26,7 +26,7 @@ class BusyCluster:
         """Return the time of the answer."""
         entries = self.entries_ns
         is_pending = entries[-1] > now_ns
-        operation = one_operation(series << 2, 1, 1)
+        operation = one_number(series << 2, 1, 1)
         is_frequent = self.nodes[node].note_write(
             Connection(host, port), operation, now_ns, entries[-1 - is_pending]
         )

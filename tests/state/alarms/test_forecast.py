@@ -12,7 +12,6 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
 from appliance.state.descriptions.layer import Kind, Layer
 from appliance.state.operations import put_key
-from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import ref_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND
 from raftberry.internal.v1 import command_pb2
@@ -20,6 +19,7 @@ from tests.state.alarms.home import MINUTE, SECOND, Home
 from tests.state.corrections.changes import convert
 from tests.state.descriptions.changes import own
 from tests.state.fakes import write
+from tests.state.single_numbers import one_number
 
 NAMES = ("s", "m")
 
@@ -90,9 +90,7 @@ def test_a_large_write_is_not_judged(count: int, run_length: int) -> None:
 
 def test_a_write_to_an_unknown_series_counts_as_a_change() -> None:
     home = Home(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
-    assert (
-        home.state.alarms.forecast.change_by(one_operation(ref_id(99, FLOAT_KIND), 1, 0)) is AlarmChange.YES
-    )
+    assert home.state.alarms.forecast.change_by(one_number(ref_id(99, FLOAT_KIND), 1, 0)) is AlarmChange.YES
 
 
 def test_a_key_changes_no_alarm_and_a_corrected_series_always_may() -> None:
