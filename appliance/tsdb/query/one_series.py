@@ -498,7 +498,7 @@ class SeriesQuery:
             if part and (is_total or cuts_windows(self.grid, part, first, last)):
                 report.caveats.add_span(Reason.ESTIMATED, first, last + 1)
             if kind.is_signal and not is_power:
-                plain = PlainMeans(self.readings, self.grid, numbering, first, last, until)
+                plain = PlainMeans(self.readings, self.grid, numbering, first, last)
             pieces = held_in_history(
                 self._history,
                 part,

@@ -88,22 +88,16 @@ class _Windows(NamedTuple):
 class PlainMeans:
     """Follows a read of first..last, and replaces the weighted means of the windows that bursts fill.
 
-    numbering: the windows of `grid`. until: the end of the interval after the series' last reading.
+    numbering: the windows of `grid`.
     """
 
     def __init__(
-        self,
-        readings: SeriesReader,
-        grid: WindowGrid,
-        numbering: Numbering,
-        first: int,
-        last: int,
-        until: int,
+        self, readings: SeriesReader, grid: WindowGrid, numbering: Numbering, first: int, last: int
     ) -> None:
         self._readings = readings
         self._grid = grid
         self._numbering = numbering
-        self._first, self._last, self._until = first, last, until
+        self._first, self._last = first, last
         self._parts: list[_Windows] = []
         self._recent = _Closings.of_readings(np.empty(0, np.int64))
         self.has_bursts = False
@@ -117,10 +111,11 @@ class PlainMeans:
         for piece in pieces:
             self._note(piece)
             yield piece
-        if len(self._recent.ends):
-            following = self._readings.first_from(self._last + 1, 1).times.tolist()
-            if (end := following[0] if following else self._until) > self._recent.ends.item(-1):
-                self._note(Summarized(Columns(np.array([end]), np.full(1, np.nan))))
+
+    def reach(self, end: int) -> None:
+        """Note the interval from the last piece to `end`, if that is later: the next reading, or the present."""
+        if len(self._recent.ends) and end > self._recent.ends.item(-1):
+            self._note(Summarized(Columns(np.array([end]), np.full(1, np.nan))))
 
     def applied(self, held: Held) -> Held:
         """Return the next windows of the read, with the plain mean for those that bursts fill."""
@@ -164,6 +159,9 @@ class PlainMeans:
         previous = np.append(newest if len(newest) else items.begins[:1], items.ends[:-1])
         intervals_ns = (items.begins - previous).view(np.uint64)
         signs = self._signs(piece, items, at_rows, intervals_ns)
+        # A stream ends too. So the silence after a series shows no bursts, and matters only if it has weight.
+        if signs[0] == 0 and items.begins.item(0) > self._readings.view.last_time:
+            return
         leads_ns, longest_ns = intervals_ns * signs, intervals_ns.copy()
 
         # The interval before a window's first item may begin in an earlier window. Each gets its own part.
@@ -281,9 +279,11 @@ def oldest_weight_ns(readings: SeriesReader) -> float | None:
     # The end of a full hour cuts no summary. Rare bursts are read beyond it, up to the end of one.
     burst_end = int(times[:-1][~is_quick].max(initial=first))
     last = min(max((first // HOUR_NS + 2) * HOUR_NS - 1, burst_end), TIME_MAX - 1)
-    means = PlainMeans(readings, grid, Numbering(grid, first, last), first, last, readings.view.last_time)
+    means = PlainMeans(readings, grid, Numbering(grid, first, last), first, last)
     for _ in means.watching(Columns(times[:0], times[:0]), readings.summarized(first, last, Use(can_judge))):
         readings.check()
+    for following in readings.first_from(last + 1, 1).times.tolist():
+        means.reach(following)
     return means.weight_ns
 
 

@@ -209,6 +209,8 @@ def held_until_silent(
             with np.errstate(over="ignore"):
                 doubts = np.where(np.isin(cut, silent) | (hours > 24), np.inf, values[cut] * hours)
             caveats.add_within(Reason.SILENCE, ends[cut], edges[cut + 1], first, last, Doubts(doubts))
+        if bursts and plain:
+            plain.reach(edges.item(-1))
         if bursts and len(paused := bursts.among(edges)):
             ends[paused] = times[paused] + INSTANT_NS
             cut = np.flatnonzero((ends < edges[1:]) & ~np.isnan(values))

@@ -224,6 +224,22 @@ def test_a_stream_that_turns_into_bursts_gets_their_plain_mean() -> None:
     assert node.query(replace(CHART, step_ns=HOUR_NS))[0].values.tolist() == pytest.approx([2] * 13)
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("step_ns", [0, HOUR_NS])
+def test_a_stream_keeps_its_weights_when_it_has_ended(step_ns: int, is_stored: bool) -> None:
+    """It reads 9 at 100 Hz for a tenth of an hour, and 1 at 25 Hz for the rest."""
+    change, end = BEGIN + HOUR_NS // 10, BEGIN + HOUR_NS
+    times = np.append(np.arange(BEGIN, change, 10**7), np.arange(change, end, 4 * 10**7))
+    node = Cluster()
+    for batch in np.array_split(times, 30):
+        node.apply(write(batch, np.where(batch < change, 9.0, 1.0)))
+    if is_stored:
+        settle(node)
+    for now in (end, end + DAY_NS):
+        found = node.query(replace(CHART, start=BEGIN, end=end, step_ns=step_ns, now=now))
+        assert found[0].values.tolist() == pytest.approx([1.8], abs=0.001)
+
+
 def test_the_outage_of_bursts_with_short_pauses_is_marked_also_within_a_summary() -> None:
     times = bursts(200_000, 30, SECOND_NS // 2)
     times[99_990:] += 600 * SECOND_NS
