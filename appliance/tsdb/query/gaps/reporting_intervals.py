@@ -19,11 +19,11 @@ import numpy as np
 
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.encoding.columns import Times
-from appliance.tsdb.format.summaries import Floats, Mask, Summaries
+from appliance.tsdb.format.summaries import Floats, Lengths, Mask, Summaries
 from appliance.tsdb.query.gaps.bursts import have_bursts
 from appliance.tsdb.query.gaps.intervals import IDLE_SHARE, TICK_NS, limit_after, sample_intervals
 from appliance.tsdb.query.iterator import mean_distance
-from appliance.tsdb.query.pieces import Indexes
+from appliance.tsdb.query.pieces import Indexes, changes, run_lengths
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.summaries import stand_ins
 from appliance.tsdb.query.summaries.reading import Summarized, Use
@@ -86,7 +86,7 @@ class ReportingIntervals:
         indexes = np.flatnonzero((lengths > TICK_NS) & ~np.isnan(values))
         if not len(indexes):
             return indexes
-        idle_max, idle_ns, busy_ns = self._limits_at(edges[indexes])
+        idle_max, idle_ns, busy_ns = self._limits_for(edges[indexes], lengths[indexes])
         limits_ns = np.where(np.abs(values[indexes]) <= idle_max, idle_ns, busy_ns)
         outages: Indexes = indexes[lengths[indexes] > limits_ns]
         return outages
@@ -96,25 +96,38 @@ class ReportingIntervals:
         is_known: Mask = rows.longest_ns <= TICK_NS
         is_asked = ~is_known & (rows.pause_ns > 0) & (rows.begin // DAY_NS == rows.end // DAY_NS)
         if is_asked.any():
-            _, idle_ns, busy_ns = self._limits_at(rows.begin[is_asked])
+            _, idle_ns, busy_ns = self._limits_for(rows.begin[is_asked], rows.longest_ns[is_asked])
             is_known[is_asked] = rows.longest_ns[is_asked] <= np.minimum(idle_ns, busy_ns)
         return is_known
 
-    def _limits_at(self, times: Times) -> Floats:
-        """Return a column for each field of SilenceLimits, with the limits at these times."""
-        days, of_day = np.unique(times // DAY_NS, return_inverse=True)
-        return np.array([self.on(day) for day in days.tolist()])[of_day].T
+    def _limits_for(self, begins: Times, lengths: Lengths) -> Floats:
+        """Return a column for each field of SilenceLimits, with limits that judge these consecutive intervals."""
+        days = begins // DAY_NS
+        firsts = changes(days)
+        limits = map(self._judging, days[firsts].tolist(), np.maximum.reduceat(lengths, firsts).tolist())
+        return np.array(list(limits)).T.repeat(run_lengths(firsts, len(days)), axis=1)
+
+    def _judging(self, day: int, longest_ns: int) -> SilenceLimits:
+        """Return a day's limits, or a lower bound of them that `longest_ns` does not exceed, which takes no sort."""
+        if day not in self._limits and len(lengths := self._near(day)[0]):
+            # No usual pause is shorter than the shortest interval.
+            least_ns = limit_after(lengths.min().item())
+            if longest_ns <= least_ns:
+                return SilenceLimits(0.0, least_ns, least_ns)
+        return self.on(day)
 
     def on(self, day: int) -> SilenceLimits:
         """Return the silence limits of a day, which is counted from the epoch."""
-        if day in self._limits:
-            return self._limits[day]
+        if day not in self._limits:
+            self._limits[day] = _limits_of(*self._near(day))
+        return self._limits[day]
+
+    def _near(self, day: int) -> tuple[Floats, Floats]:
+        """Return the lengths and the magnitudes of the sampled intervals that count for a day."""
         if day not in self._days:
             self._sample(range(day, min(day + DAYS_AT_ONCE, max(self._last_day, day) + 1)))
         low, high = self._begins.searchsorted([day - self._days_before, day + self._days_after + 1]).tolist()
-        near = slice(low, high)
-        self._limits[day] = _limits_of(self._lengths[near], self._magnitudes[near])
-        return self._limits[day]
+        return self._lengths[low:high], self._magnitudes[low:high]
 
     def _sample(self, days: range) -> None:
         """Read these days and those around them, and keep the intervals that cross the start of a minute."""
