@@ -10,24 +10,14 @@ Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
 
 from appliance.names.roll_ups import Width, roll_up_metric
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, kind_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.series.limit import is_roll_up_key
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_ELSE, Extra
-from appliance.tsdb.series.table import SeriesTable
-
-
-class _Remains(NamedTuple):
-    """What outlives the readings of a series."""
-
-    kind: int
-    dropped_before: int
-    extra: Extra = NOTHING_ELSE
-    origins: bytes = b""
+from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra
+from appliance.tsdb.series.table import Remains, SeriesTable
 
 
 class RestingSeries:
@@ -40,14 +30,14 @@ class RestingSeries:
         self.is_enabled = True
         """Whether the state has features.V0_9."""
 
-        self._emptied: dict[Names, _Remains] = {}
+        self._emptied: dict[Names, Remains] = {}
 
     def remember(self, series: Series, dropped_before: int = NOTHING_DROPPED) -> None:
         """Note a series that is about to be deleted with its last reading. `add_emptied` must follow."""
         dropped_before = max(dropped_before, series.dropped_before)
         if self.is_enabled and not series.is_text and dropped_before != NOTHING_DROPPED:
             extra = Extra(series.unit, series.labels, is_from_mqtt=series.is_from_mqtt)
-            self._emptied[series.names] = _Remains(
+            self._emptied[series.names] = Remains(
                 kind_of(series.value_type), dropped_before, extra, series.packed_origins
             )
 
@@ -57,9 +47,8 @@ class RestingSeries:
             return
         emptied, self._emptied = self._emptied, {}
         rolled = self._with_roll_ups(set(emptied))
-        for names, remains in emptied.items():
-            if names in rolled and self._series.find(*names) is None:
-                self._series.add_resting(key_of(*names), *remains)
+        gone = (names for names in emptied if names in rolled and self._series.find(*names) is None)
+        self._series.add_resting({key_of(*names): emptied[names] for names in gone})
 
     def end_without_roll_ups(self, count: int) -> None:
         """Delete the resting series whose last roll-up was among the `count` series that were just deleted."""
@@ -77,7 +66,7 @@ class RestingSeries:
         such record, and stay away.
         """
         table = self._series
-        vanished: dict[Names, _Remains] = {}
+        vanished: dict[Names, Remains] = {}
         for key, extra in zip(table.stats.keys, table.stats.extras, strict=True):
             if extra.roll_up is None or not key.endswith(b".count"):
                 continue
@@ -92,12 +81,15 @@ class RestingSeries:
             if known := vanished.get((sensor, source)):
                 times.append(known.dropped_before)
             if times:
-                vanished[sensor, source] = _Remains(kind or FLOAT_KIND, max(times))
+                vanished[sensor, source] = Remains(kind or FLOAT_KIND, max(times))
+        room = table.limit.series_max - table.limit.counted(is_text=False)
+        added: dict[SeriesKey, Remains] = {}
         for names, remains in vanished.items():
             if own := table.find(*names):
                 table.set_resting(own, remains.kind, remains.dropped_before)
-            elif table.limit.counted(is_text=False) < table.limit.series_max:
-                table.add_resting(key_of(*names), *remains)
+            elif len(added) < room:
+                added[key_of(*names)] = remains
+        table.add_resting(added)
 
     def _source_of(self, key: SeriesKey) -> Names:
         sensor, metric = names_of(key)
