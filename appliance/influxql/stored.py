@@ -119,6 +119,8 @@ class StoredInput:
         self._series = plan.series
         self._first_position = plan.first_position
         self._condition = plan.row_condition
+        nodes = [] if self._condition is None else walk(self._condition)
+        self._compared = list(dict.fromkeys(node for node in nodes if isinstance(node, Name | TagCondition)))
         self._failing = failing(plan.row_condition, workspace.budget.check)
         self._workspace = workspace
         self._of_field: dict[str, list[int]] = {}
@@ -138,7 +140,14 @@ class StoredInput:
         has_own_ties = field.type is Type.BOOLEAN and "first" in statistics
         # Statistics are levelled in ascending order, and a subtraction needs both its sides levelled alike.
         is_levelled_back = field.is_levelled and self._workspace.is_descending
-        return bool(statistics) and not (self._condition or is_converted or has_own_ties or is_levelled_back)
+        needs_rows = self._condition is not None and not self._decides_alone(field)
+        return bool(statistics) and not (needs_rows or is_converted or has_own_ties or is_levelled_back)
+
+    def _decides_alone(self, field: Name) -> bool:
+        """Return whether the condition needs nothing but a field's own numbers, as they are stored."""
+        if self._compared != [field] or field.is_cast or field.is_levelled:
+            return False
+        return ValueType.TEXT not in self._of_types(field, takes_text=True)
 
     def statistics(
         self,
@@ -207,17 +216,29 @@ class StoredInput:
         if is_text:
             names = [name for name in names if name.startswith(_STATISTICS_OF_TEXT)]
             names += [f"{name}_series" for name in names if name in {"first", "last"}]
+        assert wanted.field is not None
+        span, among = wanted.span.within(self._workspace.readable), indexes + self._first_position
         return self._workspace.scan.statistics(
-            *wanted.span.within(self._workspace.readable),
+            *span,
             cast(Collection[Statistic], names),
-            among=indexes + self._first_position,
+            among=among,
             groups=self._groups(wanted.groups)[indexes],
             grid=windows.grid(),
-            is_levelled=bool(wanted.field and wanted.field.is_levelled),
+            is_levelled=wanted.field.is_levelled,
             uses_roll_ups=uses_roll_ups,
             admit=self._charge_roll_ups,
             on_lost=lambda group, lost: self.lost_to_statistics.append((group, lost)),
+            only=None
+            if self._condition is None
+            else self._passing(self._condition, wanted.field, span, among),
         )
+
+    def _passing(self, condition: Expression, field: Name, span: Span, among: Integers) -> Iterator[Piece]:
+        """Yield the readings that pass a condition on their own values."""
+        skips = self._failing.get(field)
+        for piece in self._workspace.scan.pruned_readings(*span, skips, among=among, skips_nan=True):
+            columns: dict[Hashable, Values] = {field: _typed(piece.values, field.type)}
+            yield piece.where(passing(condition, columns, len(piece.times), self._workspace))
 
     def lost_to_readings(
         self, fields: Collection[Name], span: Span, groups: Groups, windows: Windows
@@ -243,10 +264,7 @@ class StoredInput:
     def batches(self, wanted: ReadRequest) -> Iterator[Points]:
         """Read the wanted readings in batches of bounded size, join them into rows, and yield those that pass WHERE."""
         leading = wanted.beside if wanted.field is None else [wanted.field]
-        compared = [] if self._condition is None else walk(self._condition)
-        names = dict.fromkeys(
-            [*leading, *wanted.beside, *(node for node in compared if isinstance(node, Name | TagCondition))]
-        )
+        names = dict.fromkeys([*leading, *wanted.beside, *self._compared])
         fields = {
             name: self._of_types(name, takes_text=wanted.takes_text or name != wanted.field)
             for name in self._workspace.budget.checked(names)

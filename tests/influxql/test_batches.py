@@ -78,7 +78,7 @@ async def test_a_long_range_needs_the_memory_of_one_batch(server, monkeypatch) -
     for query in (
         "mean(value) FROM long WHERE value > 0",
         "integral(value) FROM long",
-        "stddev(value) FROM long WHERE value > 0",
+        "stddev(value) FROM long WHERE value > 0 OR sensor = 's'",
         "median(value) FROM long WHERE time < 100000s GROUP BY time(10m)",
         "max(x) FROM (SELECT value * 2 AS x FROM long)",
         "top(value, 3) FROM long",

@@ -102,6 +102,37 @@ async def test_conditions_give_the_same_answers_without_summaries(server, monkey
     assert read_count < 0.95 * sum(counts)
 
 
+@pytest.mark.parametrize("seed", seeds(2, 20))
+async def test_a_condition_on_the_aggregated_field_needs_no_rows(server, monkeypatch, seed: int) -> None:
+    random = Random(seed)
+    floats = [-3.0, -0.5, 0.0, 2.0, 2.5, 7.0]
+    await store(server, "holes", steps(random, [*floats, math.nan]))
+    await store(server, "integers", steps(random, [-3, 0, 2]))
+    for host in "ab":
+        rows = enumerate(zip(steps(random, floats), steps(random, [-3, 0, 2]), strict=True), START_S)
+        await server.write("\n".join(f"imu,host={host} x={x},y={y}i {time}" for time, (x, y) in rows))
+    await server.node.checkpoint()
+    await server.node.commit(add_correction(convert("holes", -2, 2, start=300 * SECOND_NS)))
+    await store(server, "short", steps(random, floats)[::30])
+    queries = []
+    for function in ("count", "sum", "mean", "min", "max", "first", "last", "spread", "stddev") * 3:
+        source, field, start_s = random.choice(
+            [("m", "value", 0), ("imu", "x", START_S), ("imu", "y", START_S)]
+        )
+        groups = random.choice(["", "GROUP BY *", "GROUP BY time(100s)", "GROUP BY time(7m), *"])
+        queries.append(
+            f"SELECT {function}({field}) FROM {source} WHERE time >= {start_s + 5}s AND time < {start_s + 999}s AND "
+            f"{condition(random, [field])} {groups} ORDER BY time {random.choice(['ASC', 'DESC'])}"
+        )
+    with monkeypatch.context() as patch:
+        patch.delattr(stored.StoredInput, "batches")
+        found = [await server.tables(query) for query in queries]
+    monkeypatch.setattr(stored.StoredInput, "has_statistics", lambda *_: False)
+    for query, tables in zip(queries, found, strict=True):
+        assert is_alike(tables, await server.tables(query)), query
+    assert sum(isinstance(tables, list) and bool(tables) for tables in found) > 15
+
+
 async def test_a_rare_match_costs_only_its_own_summary_in_each_field(server, monkeypatch) -> None:
     await server.write(
         "\n".join(f"imu x={-9 if at == 77 else at % 3},y={at} {START_S + at}" for at in range(COUNT))
@@ -143,7 +174,9 @@ async def test_readings_without_summaries_are_decoded_once(monkeypatch, order: s
     assert 20_000 <= sum(decoded) < 35_000
 
 
-@pytest.mark.parametrize("source", ["m", "m WHERE value > 0", "(SELECT value FROM m)"])
+@pytest.mark.parametrize(
+    "source", ["m", "m WHERE value > 0", "m WHERE value > 0 OR sensor = 'a'", "(SELECT value FROM m)"]
+)
 async def test_stddev_joins_series_and_batches_at_a_large_offset(server, monkeypatch, source: str) -> None:
     monkeypatch.setattr(stored, "BATCH_READINGS", 500)
     values = 1e12 + np.random.default_rng(1).normal(size=(3, COUNT)) + [[0], [1], [2]]

@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from numpy.typing import NDArray
 
 from appliance.influxql.engine.values import VALUE_BYTES, Integers, Mask, Selection, Type, Values
+from appliance.tsdb.query.pieces import order_of
 
 WORK_BYTES: Final = 64
 """The memory for each point while points are sorted, joined or reduced."""
@@ -71,7 +72,7 @@ class Points(Struct, frozen=True):
         is_same_group = groups[1:] == groups[:-1]
         if np.where(is_same_group, times[1:] >= times[:-1], groups[1:] > groups[:-1]).all():
             return self
-        return self[np.lexsort((times, groups))]
+        return self[order_of(groups, times)]
 
     def limited(self, offset: int, limit: int | None) -> Points:
         """Return at most `limit` points of each group, after the first `offset`."""
@@ -119,7 +120,7 @@ def aligned(parts: Sequence[Points], *, is_descending: bool) -> tuple[Points, li
     lengths = [len(part) for part in parts]
     groups = np.concatenate([part.groups for part in parts])
     times = np.concatenate([part.times for part in parts])
-    order = np.lexsort((~times, ~groups) if is_descending else (times, groups))
+    order = order_of(~groups, ~times) if is_descending else order_of(groups, times)
     groups, times = groups[order], times[order]
     is_new = begins_run(groups, times)
     ranks = ranks_in_runs(is_new | begins_run(np.repeat(np.arange(len(parts)), lengths)[order]))

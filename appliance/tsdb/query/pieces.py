@@ -122,6 +122,16 @@ def changes(column: Values) -> Indexes:
     return is_new.nonzero()[0]
 
 
+def order_of(ranks: Indexes, times: Times) -> Indexes:
+    """Return the indexes that sort some readings by rank and then by time. Equal ones keep their order."""
+    least, earliest = int(ranks.min()), int(times.min())
+    width = int(times.max()) - earliest + 1
+    if width * (int(ranks.max()) - least + 1) >= 1 << 63:
+        return np.lexsort((times, ranks))
+    # One stable sort of one key is fast where most readings are in order already.
+    return np.argsort((ranks - least) * width + (times - earliest), kind="stable")
+
+
 def _in_order(sources: Sequence[Runs], order: Indexes, counts: Indexes) -> tuple[Times, Bits]:
     """Concatenate the times and bits of all runs. order: a permutation of the runs. counts: their lengths in it."""
     if len(sources) == 1:
@@ -158,14 +168,7 @@ def _sorted(piece: Piece) -> Piece:
     is_rising[lasts] = True
     if is_rising.all():
         return piece
-    ranks = np.arange(len(piece.series)).repeat(piece.counts)
-    earliest = int(times.min())
-    width = int(times.max()) - earliest + 1
-    if width * len(piece.series) < 1 << 63:
-        # One stable sort of one key is fast where most readings are in order already.
-        order = np.argsort(ranks * width + (times - earliest), kind="stable")
-    else:
-        order = np.lexsort((times, ranks))
+    order = order_of(np.arange(len(piece.series)).repeat(piece.counts), times)
     times = times[order]
     is_last = np.append(times[1:] != times[:-1], True)
     is_last[lasts] = True

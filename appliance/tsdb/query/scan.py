@@ -8,7 +8,7 @@ one at a time.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -197,7 +197,7 @@ class Scan:
             yield self._typed(piece, dtype)
 
     def pruned_readings(
-        self, start: int, end: int, skips: Skips, *, among: ArrayLike, skips_nan: bool = False
+        self, start: int, end: int, skips: Skips | None, *, among: ArrayLike, skips_nan: bool = False
     ) -> Iterator[Piece]:
         """Yield the ascending `readings`. Those of the runs that `skips` marks may be missing."""
         positions = self._positions(among)
@@ -266,6 +266,7 @@ class Scan:
         uses_roll_ups: bool = False,
         admit: Callable[[Selection], None] = lambda _: None,
         on_lost: Callable[[int, Lost], None] = lambda *_: None,
+        only: Iterable[Piece] | None = None,
     ) -> Statistics:
         """Compute the statistics `wanted` for each group of series and each window of [start, end) that has readings.
 
@@ -273,7 +274,8 @@ class Scan:
         grid or its steps, the range is one window, whose start is given as 0. is_levelled: without the steps to new
         meters (see `Levelling`). uses_roll_ups: with the windows of `roll_ups` in place of dropped readings.
         admit: is told which roll-ups will be read, and may refuse that by an exception. on_lost: is told what
-        the statistics of a group lack although it has roll-ups.
+        the statistics of a group lack although it has roll-ups. only: the readings that count, ascending and without
+        NaN, if not all do.
         """
         positions = self._positions(among)
         group_of = np.zeros(len(self._chosen), np.intp)
@@ -292,6 +294,10 @@ class Scan:
         ranks = self._ranks if np.count_nonzero(self.kinds[positions] == TEXT_KIND) else None
         dtype = np.dtype(np.float64) if rolled.has_floats else self._dtype(positions)
         table = StatisticsTable(wanted, group_of, numbering, dtype, ranks=ranks, reserve=self._reserve)
+        if only is not None:
+            for piece in only:
+                table.add(piece)
+            return table.finish()
         new_meters = self.new_meters(start, end) if is_levelled else {}
         levellings = {position: Levelling(times) for position, times in new_meters.items()}
         if numbering.count == 1 and set(wanted) <= _FIRSTS | _LASTS:
