@@ -22,6 +22,7 @@ from appliance.tsdb.encoding.columns import Times, Values
 from appliance.util.batched import batched
 from benchmarks.harness import machine
 from benchmarks.harness.installed import Service
+from benchmarks.loads.versions import in_turns
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Node, Program
 
@@ -115,6 +116,17 @@ def medians_ms(pid: int, works: Mapping[str, Callable[[], object]], rounds: int)
             if min(found[title], default=0) < REPEATED_MS_MAX:
                 found[title].append(cpu_ms(pid, work))
     return {title: statistics.median(times) for title, times in found.items()}
+
+
+def medians_in_turns_ms(
+    nodes: Sequence[Node], ask: Callable[[Node], object], rounds: int
+) -> dict[str, float]:
+    """Return the median CPU time of each version. They take turns, because the machine's speed changes."""
+    found: dict[str, list[float]] = {node.program.name: [] for node in nodes}
+    for _, node in in_turns(nodes, rounds):
+        if min(times := found[node.program.name], default=0) < REPEATED_MS_MAX:
+            times.append(cpu_ms(node.pid, partial(ask, node)))
+    return {name: statistics.median(times) for name, times in found.items()}
 
 
 def are_same(values: list[float], others: list[float]) -> bool:

@@ -6,6 +6,7 @@ Each version writes its own store through requests, because the way that reading
 from __future__ import annotations
 
 import hashlib
+import math
 import os
 import shutil
 import time
@@ -41,12 +42,13 @@ from benchmarks.fast_sensors.calls import (
 )
 from benchmarks.harness import checkouts
 from benchmarks.harness.history import BATCH_NS, BATCH_READINGS, STEP_NS
+from benchmarks.loads.versions import in_turns
 from tests.process.support.nodes import ROOT, Node, Program, raftberry, wait_for
 
 SCALED_READINGS: Final = 100_000_000
 REQUEST_READINGS: Final = 30_000
-EXPORTED_SHARE: Final = 10
-"""An export takes a tenth of the series, because it costs far more than any query."""
+EXPORTED_READINGS: Final = 1_000_000
+"""The most readings of an export, which costs far more than any query. They fit into a spreadsheet."""
 
 EXPORTS: Final = {
     "one series": ("--metric", METRIC),
@@ -197,19 +199,33 @@ def _export_ms(node: Node, file: Path, options: Sequence[str], start: int) -> fl
     return node_ms + 1_000 * command_s
 
 
-def _measure_exports(nodes: Sequence[Node], history: History, file: Path, table: Table) -> Iterator[str]:
+def _least_export_ms(
+    nodes: Sequence[Node], folder: Path, options: Sequence[str], start: int, rounds: int
+) -> list[float]:
+    """Return each version's least CPU for an export. A command's start varies by more than a short export takes."""
+    least_ms = [math.inf] * len(nodes)
+    for _, (index, node) in in_turns(list(enumerate(nodes)), rounds):
+        least_ms[index] = min(least_ms[index], _export_ms(node, folder / f"{index}.csv", options, start))
+    return least_ms
+
+
+def _digest(file: Path) -> bytes:
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, "sha256").digest()
+
+
+def _measure_exports(
+    nodes: Sequence[Node], history: History, folder: Path, rounds: int, table: Table
+) -> Iterator[str]:
     """Add the CPU of each form without the command's start. Yield the forms whose bytes differ between versions."""
-    count = history.count // EXPORTED_SHARE
-    starts_ms = [_export_ms(node, file, (), history.end - STEP_NS) for node in nodes]
+    count = min(history.count, EXPORTED_READINGS)
+    starts_ms = _least_export_ms(nodes, folder, (), history.end - STEP_NS, rounds)
     for form, options in EXPORTS.items():
         title = f"`export` of both sides, {form}"
-        digests = set()
-        for node, start_ms in zip(nodes, starts_ms, strict=True):
-            cost_ms = _export_ms(node, file, options, history.end - count * STEP_NS) - start_ms
-            table[title][f"{node.program.name}, ms"] = cost_ms * SCALED_READINGS / count
-            with file.open("rb") as content:
-                digests.add(hashlib.file_digest(content, "sha256").digest())
-        if len(digests) > 1:
+        costs_ms = _least_export_ms(nodes, folder, options, history.end - count * STEP_NS, rounds)
+        for node, cost_ms, start_ms in zip(nodes, costs_ms, starts_ms, strict=True):
+            table[title][f"{node.program.name}, ms"] = (cost_ms - start_ms) * SCALED_READINGS / count
+        if len(set(map(_digest, folder.glob("*.csv")))) > 1:
             yield title
 
 
@@ -250,6 +266,6 @@ def measure_cliffs(
         for node in nodes:
             wait_until_idle(node)
         different = list(_measure_queries(nodes, history, rounds, table))
-        different += _measure_exports(nodes, history, folder / "export.csv", table)
+        different += _measure_exports(nodes, history, folder, rounds, table)
     shutil.rmtree(folder)
     return different

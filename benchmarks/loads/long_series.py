@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from itertools import islice, starmap
+from itertools import starmap
 from pathlib import Path
 from typing import Final
 from urllib.request import urlopen
@@ -42,7 +42,7 @@ from benchmarks.fast_sensors.calls import (
     chart,
     cpu_ms,
     get,
-    medians_ms,
+    medians_in_turns_ms,
     running,
     wait_until_idle,
     write,
@@ -62,6 +62,9 @@ END: Final = 20_000 * DAY_NS + 12_345 * SECOND_NS
 HOME_SENSORS: Final = [f"press{number}" for number in range(20)]
 KINDS: Final = ("chart", "InfluxQL", "gRPC", "odd windows")
 """Short names of the first `questions`."""
+
+DECODED_QUESTIONS: Final = 3
+"""The number of `questions` that a version without summaries gets."""
 
 WRITE_TURNS: Final = 20
 
@@ -127,50 +130,60 @@ def cold_bytes(program: Program, folder: Path, ask: Callable[[Node], object]) ->
         return int(process.io_counters().read_bytes - before)
 
 
-def measure_one_series(
-    program: Program, folder: Path, options: argparse.Namespace, table: Table
-) -> dict[str, list[float]]:
-    """Add the figures of one long series to the table, and return the answers."""
-    asked = questions(END, options.days, options.long_days)
-    cold = dict(zip(KINDS, asked.values(), strict=False))
-    days = options.long_days
-    if not has_summaries(program):
-        asked, cold = dict(islice(asked.items(), 3)), {"gRPC": cold["gRPC"]}
-        # A chart's first window also depends on readings before its range.
-        days = min(days, options.days + 1)
+def _fill_one_series(program: Program, folder: Path, options: argparse.Namespace) -> tuple[Path, float]:
+    """Fill a version's store with the long series. Return the store's folder, and the days of the series."""
+    # A chart's first window also depends on readings before its range.
+    days = options.long_days if has_summaries(program) else min(options.long_days, options.days + 1)
     folder /= f"{program.name}-{days:g}"
     start = END - math.ceil(days * DAY_NS / BATCH_NS) * BATCH_NS
     fill_once(folder, partial(fill, program, folder, HOME_SENSORS[:1], start, END))
-    answers: dict[str, list[float]] = {}
+    return folder, days
 
-    def answer(node: Node, title: str) -> None:
-        answers[title] = asked[title](node)
 
-    with running(program, folder) as node:
-        series_bytes = store_bytes(node) * options.days / days
-        for path in node.data.glob("store.*/data.mdb"):
+def measure_one_series(
+    programs: Sequence[Program], folder: Path, options: argparse.Namespace, table: Table
+) -> list[str]:
+    """Add the figures of one long series to the table, and return the rows in which the versions' answers differ."""
+    asked = questions(END, options.days, options.long_days)
+    stores = [_fill_one_series(program, folder, options) for program in programs]
+    different = []
+    with ExitStack() as stack:
+        nodes = [
+            stack.enter_context(running(one, path)) for one, (path, _) in zip(programs, stores, strict=True)
+        ]
+        sizes_bytes = list(map(store_bytes, nodes))
+        for path in (path for node in nodes for path in node.data.glob("store.*/data.mdb")):
             subprocess.run(["cat", path], stdout=subprocess.DEVNULL, check=True)
-        works = {title: partial(answer, node, title) for title in asked}
-        for title, median in medians_ms(node.pid, works, options.rounds).items():
-            table[f"{title}, ms"][program.name] = median
-    for title, ask in cold.items():
-        share = cold_bytes(program, folder, ask) / series_bytes
-        table[f"read from a cold cache, % of the {options.days:g} days: {title}"][program.name] = 100 * share
-    return answers
+        for number, (title, ask) in enumerate(asked.items()):
+            able = [node for node in nodes if number < DECODED_QUESTIONS or has_summaries(node.program)]
+            ours, *others = map(ask, able)
+            if not all(are_same(ours, other) for other in others):
+                different.append(title)
+            table[f"{title}, ms"] = medians_in_turns_ms(able, ask, 3 * options.rounds)
+    for program, (path, days), size_bytes in zip(programs, stores, sizes_bytes, strict=True):
+        for kind, ask in zip(KINDS, asked.values(), strict=False):
+            if kind == "gRPC" or has_summaries(program):
+                share = cold_bytes(program, path, ask) / (size_bytes * options.days / days)
+                table[f"read from a cold cache, % of the {options.days:g} days: {kind}"][program.name] = (
+                    100 * share
+                )
+    return different
 
 
-def measure_home(program: Program, folder: Path, rounds: int, table: Table) -> None:
+def measure_home(programs: Sequence[Program], folder: Path, rounds: int, table: Table) -> None:
     """Add the figures of 20 series with a day of readings up to now."""
     shutil.rmtree(folder, ignore_errors=True)
     now = END + (time.time_ns() - END) // BATCH_NS * BATCH_NS
-    fill(program, folder, HOME_SENSORS, now - DAY_NS, now)
-    found: list[float] = []
-    while len(found) < rounds and sum(found) < REPEATED_MS_MAX:
-        # A node keeps its curves for five minutes.
-        with running(program, folder) as node:
-            curves(node, ["unknown"])
-            found.append(cpu_ms(node.pid, lambda: curves(node, HOME_SENSORS)))
-    table["Home's curves of 20 series, ms"][program.name] = statistics.median(found)
+    for program in programs:
+        fill(program, folder / program.name, HOME_SENSORS, now - DAY_NS, now)
+    found: dict[str, list[float]] = defaultdict(list)
+    for _, program in in_turns(programs, rounds):
+        if sum(found[program.name]) < REPEATED_MS_MAX:
+            # A node keeps its curves for five minutes.
+            with running(program, folder / program.name) as node:
+                curves(node, ["unknown"])
+                found[program.name].append(cpu_ms(node.pid, partial(curves, node, HOME_SENSORS)))
+    table["Home's curves of 20 series, ms"] = {name: statistics.median(runs) for name, runs in found.items()}
     shutil.rmtree(folder)
 
 
@@ -185,16 +198,10 @@ def measure_house(programs: Sequence[Program], folder: Path, rounds: int, table:
         with running(program, folder / program.name) as node:
             write(node, HOME_SENSORS[:1], zip(np.split(times, 365), np.split(values, 365), strict=True))
     with ExitStack() as stack:
-        nodes = {
-            program.name: stack.enter_context(running(program, folder / program.name)) for program in programs
-        }
+        nodes = [stack.enter_context(running(program, folder / program.name)) for program in programs]
         for span, days in {"day": 1, "week": 7, "year": 365}.items():
             for kind, ask in zip(KINDS[:3], questions(END, days, days).values(), strict=False):
-                found = defaultdict(list)
-                for _, (name, node) in in_turns(list(nodes.items()), rounds):
-                    found[name].append(cpu_ms(node.pid, partial(ask, node)))
-                medians = {name: statistics.median(runs_ms) for name, runs_ms in found.items()}
-                table[f"a {span} of a house's series, {kind}, ms"] = medians
+                table[f"a {span} of a house's series, {kind}, ms"] = medians_in_turns_ms(nodes, ask, rounds)
     shutil.rmtree(folder)
 
 
@@ -296,7 +303,6 @@ def main() -> int:
     table: Table = defaultdict(dict)
     cliffs: Table = defaultdict(dict)
     count = int(options.millions * 1e6)
-    answers = []
     different = []
     with ExitStack() as stack:
         folder = options.keep or Path(
@@ -304,9 +310,9 @@ def main() -> int:
         )
         programs = checkouts.programs_of(options.against, is_source=options.source)
         if "series" in parts:
-            answers = [measure_one_series(program, folder, options, table) for program in programs]
-        for program in programs if "home" in parts else ():
-            measure_home(program, folder / "home", options.rounds, table)
+            different += measure_one_series(programs, folder, options, table)
+        if "home" in parts:
+            measure_home(programs, folder / "home", options.rounds, table)
         if "house" in parts:
             measure_house(programs, folder / "house", 3 * options.rounds, table)
         if "cliffs" in parts:
@@ -321,13 +327,7 @@ def main() -> int:
     if cliffs:
         print(f"\nCPU for series of {count:,} readings, scaled to {SCALED_READINGS:,}\n")
         print_table(cliffs)
-    different += [
-        title
-        for other in answers[1:]
-        for title, values in answers[0].items()
-        if title in other and not are_same(values, other[title])
-    ]
-    if options.against and (answers or cliffs):
+    if options.against and ("series" in parts or cliffs):
         print(f"\nThe answers differ: {'; '.join(different)}" if different else "\nThe answers are the same.")
     return int(bool(different))
 

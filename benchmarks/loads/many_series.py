@@ -3,8 +3,8 @@
 Three nodes on loopback take messages as gateways and Telegraf send them, eight in flight at the leader. Each load runs
 on empty nodes of each version in turn. CPU is that of all nodes. The client shares the machine with them.
 
---tables prints other tables: queries of 100 million readings, and `verify` of a billion. Their stores stay in
-build/large-data for the next run.
+--tables prints other tables. `queries` has the CPU of statements over 1,000 series. `large` has queries of 100 million
+readings, and `verify` a check of a billion. The stores of these two stay in build/large-data for the next run.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from benchmarks.harness.checkouts import programs_of
 from benchmarks.loads import gateway_loads
 from benchmarks.loads.gateway_loads import SHAPES, Rows, Shape, Sizes
 from benchmarks.loads.large_data import TwoYears
+from benchmarks.loads.wide_queries import measure_queries
 from benchmarks.reports import speed_tables
 from benchmarks.systems.influxdb import Influxdb
 from tests.process.support.nodes import ROOT, Cluster, Program
@@ -71,7 +72,9 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--against", metavar="COMMIT", help="measure this commit or checkout, too")
     parser.add_argument("--influxdb", action="store_true", help="measure Debian's InfluxDB, too")
     parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS), help="loads")
-    parser.add_argument("--tables", nargs="+", choices=("series", "large", "verify"), default=["series"])
+    parser.add_argument(
+        "--tables", nargs="+", choices=("series", "queries", "large", "verify"), default=["series"]
+    )
     parser.add_argument("--large-series", type=int, default=1_000, help="series of 100,000 readings to query")
     for size in fields(Sizes):
         parser.add_argument(
@@ -80,10 +83,19 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def show_head(names: list[str]) -> None:
+    print(f"| | {' | '.join(names)} |\n|---|{'--:|' * len(names)}")
+
+
+def show_queries(programs: list[Program]) -> None:
+    show_head([program.name for program in programs])
+    for title, costs_ms in measure_queries(programs):
+        show([{f"{title}, ms": cost_ms} for cost_ms in costs_ms])
+
+
 def show_series(programs: list[Program], options: argparse.Namespace) -> None:
     sizes = Sizes(**{size.name: getattr(options, size.name) for size in fields(Sizes)})
-    names = [program.name for program in programs] + ["influxdb"] * options.influxdb
-    print(f"| | {' | '.join(names)} |\n|---|{'--:|' * len(names)}")
+    show_head([program.name for program in programs] + ["influxdb"] * options.influxdb)
     for name in options.only:
         columns = [measure(program, LOADS[name], sizes) for program in programs]
         if options.influxdb:
@@ -106,6 +118,8 @@ def main() -> None:
         print(flush=True)
         if table in others:
             print(speed_tables.markdown(others[table](programs)))
+        elif table == "queries":
+            show_queries(programs)
         else:
             show_series(programs, options)
 

@@ -120,9 +120,13 @@ def series_lines(names: list[str], span_s: int, step_s: int) -> Iterator[str]:
             yield f"{name} value={value} {time_s}"
 
 
+def plug_lines() -> Iterator[str]:
+    return series_lines([f"power,floor=f{plug % 10},plug=p{plug}" for plug in range(1_000)], DAY_S, 60)
+
+
 def panel_lines() -> Iterator[str]:
     yield from series_lines([f"air,room=r{room}" for room in range(10)], 30 * DAY_S, 20)
-    yield from series_lines([f"power,floor=f{plug % 10},plug=p{plug}" for plug in range(1_000)], DAY_S, 60)
+    yield from plug_lines()
 
 
 def crowd_lines() -> Iterator[str]:
