@@ -316,6 +316,7 @@ class LmdbJournal:
         if first_index <= damage.entry_index:
             error.log_index = damage.entry_index
             raise error
+        # A damaged file cannot be swept, and would only grow.
         if self._has_copy_failed:
             raise error
 

@@ -31,7 +31,7 @@ class DiskSpace(Struct, frozen=True, kw_only=True):
     """
 
     waits_for_reader: bool
-    """Whether the disk is full only because a reader of the store holds free pages."""
+    """Whether the disk is full only because a reader of the store holds free pages. It would hold dropped ones too."""
 
     can_delete_help: bool
     """Whether deleting readings could end the shortage: the disk would take writes if the store were empty."""

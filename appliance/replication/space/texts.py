@@ -86,6 +86,7 @@ def _remedy_for_disk(space: SpaceState) -> str:
     what = "remove other files"
     if disk.can_delete_help:
         if measured.holds_deleted_readings:
+            # No amount is named, because an outdated one would make the owner delete more.
             return "and the space of deleted readings is being freed, retry later"
         if measured.is_policy_at_work:
             return f"and {POLICY_AT_WORK}, retry later"

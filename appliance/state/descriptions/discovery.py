@@ -100,6 +100,8 @@ class DiscoveryLayer:
     def apply(self, change: SetDiscovery) -> int:
         """Replace the descriptions of some discovery topics. Return the number of topics skipped for lack of space.
 
+        Such a topic is not refused, because that would hold up the removals beside it.
+
         Raises NotApplied, with nothing changed.
         """
         if sum(max(len(one.series), 1) for one in change.topics) > limits.DESCRIBED_PER_OPERATION_MAX:

@@ -4,6 +4,8 @@ A store has those in two places. Under a tombstone, they wait for reclaim.py, wh
 groups, they wait for a compaction, also after that purge: a short text is its own id.
 
 Invariant: the records are a sound store with the same readings. The store itself is not written. Any thread.
+
+Deleted numbers travel with their tombstones, since they may fill gigabytes.
 """
 
 from __future__ import annotations
