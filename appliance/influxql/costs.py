@@ -40,7 +40,7 @@ ROLLED_WINDOWS: Final = Limit(
     100_000_000,
     "the request reads more than 100000000 windows of roll-ups; take a shorter time or fewer series",
 )
-"""That many take under a minute on a PC."""
+"""That many take under a minute on a PC. They are charged before they are read, so load never decides a refusal."""
 ROLLED_WINDOW_S: Final = 10e-6
 """The time that a request gains for each of them. It is twenty times a PC's, so that a slow board answers too."""
 ROLLED_SERIES_WINDOWS: Final = 2_000

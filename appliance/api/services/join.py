@@ -1,6 +1,8 @@
 """raftberry.v1.JoinService: a machine asks to become a member, and proves that it was invited.
 
 Invariant: until the proof has been checked, nothing is changed and the rest of the cluster has no work. Loop thread.
+
+It is a service of its own, because such a machine has neither a certificate nor a token yet.
 """
 
 from __future__ import annotations
