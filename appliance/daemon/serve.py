@@ -120,6 +120,8 @@ async def serve(
     configure_logging(config.log.level)
     # When the watchdog sends SIGABRT, the journal shows the stack of every thread.
     faulthandler.enable()
+    # The threads keep Linux's usual scheduling policy. SCHED_BATCH would save about a tenth of the CPU, but make
+    # writes several times slower where other programs keep all cores busy.
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     bound_memory()
     # The keys and a pending join are read before the directory is opened.

@@ -270,6 +270,7 @@ class Keyring:
             and member_of(self.certificate) == member_uri(cluster_id, member_id)
             and self.certificate.issuer == self.authority.certificate.subject
             and host_names(self.certificate) == list(hosts)
+            # A stored certificate may be one that ends after three years, which a wrong clock would make invalid.
             and self.certificate.not_valid_after_utc == NODE_END
         )
         if is_sound:
