@@ -428,6 +428,7 @@ class Scan:
             missing[piece.series] = 0
             if len(piece.series):
                 yield piece
+        # The span adapts to what it finds, because bursts or one wrong clock make the mean interval useless.
         width = 0
         while len(positions := chosen.meeting(positions[missing[positions] > 0], first, last)):
             width = width * WIDENING or self._usual_distance(positions) * (limit + 1)
