@@ -27,7 +27,7 @@ from appliance.errors import (
 from appliance.ingest.influx.routes import refusal as influx_refusal
 from appliance.node.budget import OverBudget
 from appliance.web.logins.sessions import TOKEN_NEEDED
-from appliance.web.server.origins import is_own_host, origin_of, undo_proxy
+from appliance.web.server.origins import is_own_host, is_proxied, origin_of, undo_proxy
 from appliance.web.server.responses import JsonResponse
 
 log = logging.getLogger(__name__)
@@ -121,7 +121,7 @@ class Gate:
         return None if self._allows(request) else error_response(Unauthenticated(TOKEN_NEEDED))
 
     def _objection(self, request: Request, path: str) -> tuple[int, str] | None:
-        """Return (HTTP status, message) if the URL is too long, or Host or Origin is foreign. Otherwise None."""
+        """Return (HTTP status, message) for too long a URL, a foreign Host or Origin, or a proxy. Otherwise None."""
         if len(request.scope.get("raw_path", b"")) + len(request.scope["query_string"]) > URL_BYTES_MAX:
             return 414, long_url_message(request.method, path)
         if path in ("/healthz", "/readyz"):
@@ -131,6 +131,11 @@ class Gate:
             return 421, (
                 "this node has no tokens, and answers only to an address, a bare name or a local domain; ask for it "
                 "by one of these, or set web.url"
+            )
+        if not self._is_any_host_allowed and is_proxied(request.headers):
+            return 421, (
+                "this node has no tokens, and a proxy would let everybody read and write; set web.url to the proxy's "
+                "address, so that visitors must log in"
             )
         # Browsers name the origin of a request that changes something.
         if request.method in ("GET", "HEAD") or "origin" not in request.headers:

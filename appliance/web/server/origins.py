@@ -1,8 +1,9 @@
-"""Checks the headers Host and Origin, against DNS rebinding and cross-site requests."""
+"""Checks the headers Host and Origin, against DNS rebinding and cross-site requests, and those of proxies."""
 
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Mapping
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
@@ -13,6 +14,16 @@ from starlette.types import Scope
 from appliance.errors import PermissionDenied
 
 _PRIVATE_SUFFIXES: Final = (".local", ".lan", ".home", ".internal", ".home.arpa", ".localhost")
+
+_PROXY_HEADERS: Final = ("x-forwarded-host", "x-forwarded-proto")
+_VISITOR_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
+"""Grafana sends these too, for the browsers that it has admitted itself. It removes _PROXY_HEADERS."""
+
+
+def is_proxied(headers: Mapping[str, str]) -> bool:
+    """Return whether a request says that a proxy has passed it on. The names of `headers` are in lower case."""
+    is_grafana = headers.get("user-agent", "").startswith("Grafana/")
+    return any(name in headers for name in _PROXY_HEADERS + (() if is_grafana else _VISITOR_HEADERS))
 
 
 def is_own_host(host: str) -> bool:

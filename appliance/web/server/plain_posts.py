@@ -16,7 +16,7 @@ from urllib.parse import parse_qsl
 from starlette.responses import Response
 
 from appliance.web.server.gate import SECURITY_HEADERS, error_response, log_bug
-from appliance.web.server.origins import is_own_host
+from appliance.web.server.origins import is_own_host, is_proxied
 
 HEAD_BYTES_MAX: Final = 2 * 1024
 """The largest head on the fast path. It bounds the memory of the cache of heads."""
@@ -76,7 +76,9 @@ class PlainPosts:
             return None
         if minor_version == "1" and "host" not in headers:
             return None
-        if not self._is_any_host_allowed and not _is_own_host(headers.get("host", "")):
+        if not self._is_any_host_allowed and (
+            not _is_own_host(headers.get("host", "")) or is_proxied(headers)
+        ):
             return None
         connection = headers.get("connection", "keep-alive").lower()
         if connection not in ("keep-alive", "close"):

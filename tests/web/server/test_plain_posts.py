@@ -84,6 +84,7 @@ async def echo(_: PostHead, body: bytes, _address: str) -> Response:
         (post(TOKEN, CLOSE, "Origin: http://other.example"), 403),
         (post(TOKEN, CLOSE, host="other.example"), 421),
         (post(TOKEN, CLOSE, host="["), 421),
+        (post(TOKEN, CLOSE, "X-Forwarded-For: 192.168.1.20"), 421),
     ],
     ids=lambda one: one if isinstance(one, int) else "request",
 )
