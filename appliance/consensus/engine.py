@@ -449,16 +449,19 @@ class Engine:
         """When a majority confirmed a leader for the first time since this node's start, or since a long outage."""
         return self._replica.confirmations.outage_ended_ns
 
+    @property
+    def has_majority(self) -> bool:
+        """Whether this node leads, and a majority's confirmation has arrived within an election timeout. Any thread."""
+        until_ns = self._reads.majority_until_ns
+        return self.is_leader and until_ns is not None and self._replica.now_ns() <= until_ns
+
     def had_majority_until_ns(self) -> int:
         """Return the time until which this leader had a majority.
 
         It is the present time, unless no majority has confirmed this leader for an election timeout.
         """
-        now_ns = self._replica.now_ns()
         confirmed_ns = self._reads.confirmed_in_term_ns()
-        if confirmed_ns is None or now_ns - confirmed_ns <= self._replica.options.election_timeout_min_ns:
-            return now_ns
-        return confirmed_ns
+        return self._replica.now_ns() if confirmed_ns is None or self.has_majority else confirmed_ns
 
     def has_majority_since(self, since_ns: int) -> bool:
         """Return whether this node leads, and has not been unconfirmed for an election timeout since that time."""

@@ -58,6 +58,13 @@ class Reads:
         An echo shows only that its sender followed this leader at some time after that start (H52).
         """
 
+        self.majority_until_ns: int | None = None
+        """The time until which this leader takes it that it has a majority, unless it is confirmed again.
+
+        That is an election timeout from the echo's arrival, so that a long round trip does not use it up. An echo that
+        was held up for long proves nothing about the present. Reads do not rely on this time.
+        """
+
         self.regained_ns = 0
         """The last confirmation that was the first of its term, or the first for an election timeout."""
 
@@ -176,6 +183,10 @@ class Reads:
             self.regained_ns = self.confirmed_ns
         self._confirmed_term = self._term
         delay_ns = self._replica.now_ns() - self.confirmed_ns
+        options = self._replica.options
+        self.majority_until_ns = self.confirmed_ns + min(
+            delay_ns + options.election_timeout_min_ns, options.leader_fallback_ns
+        )
         self._replica.confirmations.note(self._term, self.confirmed_ns, delay_ns=delay_ns)
         self._on_confirmed()
 

@@ -1,4 +1,4 @@
-"""The election timeouts that docs/reference/cluster.md recommends for a network with long round trips."""
+"""Alarms on a network with long round trips."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ import pytest
 
 from appliance.consensus import ConsensusOptions
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
-from tests.alarms.test_keeper import ALARMS_ONLY, FREEZER, SECOND_MS, SECOND_NS, read, submit
+from tests.alarms.test_keeper import ALARMS_ONLY, FREEZER, SECOND_MS, read, submit
 from tests.replication.harness import MILLISECOND_NS, Cluster, cluster
 
 pytestmark = pytest.mark.slow
 
 STEP_MS = 25
-RAISED = ConsensusOptions(election_timeout_min_ns=2 * SECOND_NS, election_timeout_max_ns=4 * SECOND_NS)
 
 
 def run_with_round_trip(made: Cluster, round_trip_ms: int, duration_ms: int) -> None:
@@ -32,18 +31,13 @@ def run_with_round_trip(made: Cluster, round_trip_ms: int, duration_ms: int) -> 
         made.run_for(STEP_MS)
 
 
-@pytest.mark.parametrize(
-    ("round_trip_ms", "options", "sent_count"),
-    [(200, ConsensusOptions(), 1), (500, ConsensusOptions(), 0), (500, RAISED, 1)],
-)
-def test_a_notification_needs_an_election_timeout_above_the_round_trip(
-    round_trip_ms: int, options: ConsensusOptions, sent_count: int
-) -> None:
-    with cluster(consensus=options) as made:
+@pytest.mark.parametrize("round_trip_ms", [200, 500, 1_000])
+def test_a_notification_is_sent_once_with_the_default_timeouts(round_trip_ms: int) -> None:
+    with cluster(consensus=ConsensusOptions()) as made:
         made.elect(20 * SECOND_MS)
         submit(made, set_alarm_target(ALARMS_ONLY))
         submit(made, set_alarm(FREEZER))
         read(made, -5.0)
         made.run_for(17 * SECOND_MS)
-        run_with_round_trip(made, round_trip_ms, 7 * SECOND_MS)
-        assert len(made.receiver.taken) == sent_count
+        run_with_round_trip(made, round_trip_ms, 9 * SECOND_MS)
+        assert len(made.receiver.taken) == 1
