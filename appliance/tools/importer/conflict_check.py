@@ -68,7 +68,7 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     if not conflicts.total:
         return []
     examples = [describe_conflict(collected, index) for index in range(conflicts.earlier.size)]
-    are_few = _are_few(collected)
+    are_few = conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
     are_optional = all(collected.series[number].is_only_optional for number in conflicts.by_series)
     if (
         not keeps_last
@@ -88,17 +88,6 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
         "has the same time and another value:"
     ]
     return lines + [f"    {example}" for example in examples]
-
-
-def are_corrections(collected: Collected, tables: Sequence[TablePlan]) -> bool:
-    """Return whether the sources themselves say that a later value replaces an earlier one, so none is lost."""
-    if not collected.conflicts.total or not tables:
-        return True
-    return _are_few(collected) and all(plan.layout.form is TableForm.PLAIN for plan in tables)
-
-
-def _are_few(collected: Collected) -> bool:
-    return collected.conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
 
 
 def repeating_times(collected: Collected, tables: Sequence[TablePlan]) -> frozenset[ChannelKey]:

@@ -44,7 +44,6 @@ from appliance.rpc.methods import LIST_POLICIES
 from appliance.tools.importer.collected import Collected, Databases
 from appliance.tools.importer.conflict_check import (
     Conflicting,
-    are_corrections,
     check_conflicts,
     conflict_remedies,
 )
@@ -256,8 +255,9 @@ def _may_harm(connection: Connection, parsed: Parsed, writer: ImportWriter, *, k
     replaces = not keeps_stored and (counts.differing > 0 or not writer.may_read)
     mixes_databases = counts.mixed is not None or has_shared_series(collected)
     converts_twice = counts.converted > 0 and any(summary.may_be_export for summary in summaries)
-    tables = [plan for summary in summaries for plan in summary.tables]
-    loses_rows = not parsed.options.keeps_last and not are_corrections(collected, tables)
+    # Line protocol and databases are sequences of writes, in which the later one replaces the earlier.
+    has_tables = any(summary.tables for summary in summaries)
+    loses_rows = has_tables and collected.conflicts.total > 0 and not parsed.options.keeps_last
     leaves_out = loses_rows or collected.long_text_count > 0 or counts.unfit_series > 0
     is_doubtful = any(summary.is_doubtful for summary in summaries)
     is_uncorrected = lacks_any(connection, [one for summary in summaries for one in summary.corrections])
