@@ -1,4 +1,4 @@
-"""Finds the roll-up windows that a delete would remove although their raw readings are gone already. Loop thread."""
+"""Finds the roll-up windows that a delete would remove or cut although their raw readings are gone. Loop thread."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from msgspec.structs import replace
 from appliance.api import validate
 from appliance.api.slices import result_batches
 from appliance.api.spelled_globs import stored_globs
+from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE
 from appliance.names.globs import literal_prefix, matcher
 from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
+from appliance.node.reads.newest import first_result
 from appliance.node.span_deletes import spans_to_delete
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import SeriesInfo
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.text import format_time
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
@@ -68,11 +71,69 @@ async def whole_series_to_delete(node: AnyNode, sensor: str, metric: str) -> lis
     return found
 
 
+async def check_cut_windows(node: AnyNode, deletes: list[Delete]) -> None:
+    """Raise ConditionFailed if a span cuts a roll-up window that cannot be computed again.
+
+    Such a window would go on counting the deleted readings, and it is all that is left of those outside the span.
+    """
+    policies = node.state.retention.policies
+    for sensor, metric, span in deletes:
+        if span is None:
+            continue
+        is_matched = matcher(metric)
+        wider, example = span, ""
+        async for counts in yielding(await whole_series_to_delete(node, sensor, metric)):
+            source, width = policies.rolled_from(counts.metric)
+            if not (width and is_matched(source) and figure_of(counts.metric) == "count"):
+                continue
+            windows = policies.zones.windows_of(width)
+            for begin in {windows.begin_of(end) for end in span if TIME_MIN < end < TIME_MAX}:
+                window = Span(max(begin, TIME_MIN), min(windows.end_of(begin), TIME_MAX) - 1)
+                if not span.covers(window) and await _would_keep_deleted(node, counts, source, window, span):
+                    wider = Span(min(wider.first, window.first), max(wider.last, window.last))
+                    example = f"{counts.sensor}/{source}"
+        if example:
+            bounds = [f"from {format_time(wider.first)}"] if wider.first < span.first else []
+            bounds += [f"until {format_time(wider.last + 1)}"] if wider.last > span.last else []
+            raise ConditionFailed(
+                f"the span cuts a window of a roll-up of {example} whose readings were dropped, so the window would "
+                f"go on counting deleted ones: nothing was deleted; delete {' '.join(bounds)}, or hide the window "
+                "with a correction"
+            )
+
+
+async def _would_keep_deleted(
+    node: AnyNode, counts: SeriesInfo, source: str, window: Span, span: Span
+) -> bool:
+    """Return whether a stored window has lost readings, and may count some in `span`."""
+    if counts.value_type is TEXT_TYPE:
+        return False
+    whole = QuerySpec(counts.sensor, counts.metric, window.first, window.last + 1).raw()
+    stored = await first_result(node, whole)
+    if stored is None or not (stored_count := float(stored.value)) > 0:
+        return False
+    series = node.state.find_series(counts.sensor, source)
+    dropped_before = series.dropped_before if series else TIME_MIN
+    first = max(span.first, window.first)
+    if first < dropped_before:
+        return True
+    counting = replace(whole, metric=source, aggregations=(Aggregation.COUNT,))
+    holds_kept = await first_result(node, replace(counting, start=first, end=min(span.last, window.last) + 1))
+    if window.first < dropped_before:
+        return holds_kept is not None
+    if holds_kept:
+        # The window is computed again. Or it was imported, and does not count these readings.
+        return False
+    kept = await first_result(node, counting)
+    return kept is None or float(kept.value) < stored_count
+
+
 async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDeleteResponse:
     """Count the roll-up windows that deletes would remove and whose raw readings are gone, and find the oldest.
 
-    Such a window is the only copy of its data.
+    Such a window is the only copy of its data. Raises ConditionFailed if the deletes would be refused.
     """
+    await check_cut_windows(node, deletes)
     found = PreviewDeleteResponse()
     policies = node.state.retention.policies
     statistics: defaultdict[tuple[str, str, Width, Span | None], list[tuple[SeriesInfo, Span]]] = defaultdict(
