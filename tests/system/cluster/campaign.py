@@ -3,14 +3,16 @@ result.
 
 1. The network and the nodes are made. The nodes found a cluster through links that may go through the proxy. 2.
 Clients start. The seed draws the faults, each kind once before any comes twice. After each fault all nodes serve
-again, and a client's write is acknowledged. 3. Clients stop. All nodes reach one index with one hash, and report
-their content. 4. The nodes are stopped. The checkers get their journals and the clients' records.
+again, and a client's write is acknowledged. 3. Clients stop. Leaders hang until each node warns of frequent elections.
+All nodes reach one index with one hash, and report their content. 4. The nodes are stopped. The checkers get their
+journals and the clients' records.
 """
 
 from __future__ import annotations
 
 import json
 import random
+import signal
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -19,6 +21,7 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import asdict
 
+from appliance.node.status.leader_problems import ELECTIONS_MAX
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import Node, wait_for
 from tests.system.cluster.clients import REGISTERS, World, start_clients
@@ -30,6 +33,11 @@ from tests.system.cluster.streams import note_watched, start_streams
 from tests.system.cluster.verdict import Content, Evidence, judge
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
+HANGS_MAX = 20
+"""Five or six are enough, unless a node misses an election because its link to the candidate is not back yet."""
+
+PROBLEMS_OF_THE_FLEET = {"insecure", "data_in_memory"}
+"""It speaks plaintext, and its disks are tmpfs mounts where it may make them."""
 
 
 class Result(Struct):
@@ -82,6 +90,7 @@ def _run(
         client.begin_stop()
     for client in (*clients, *streaming):
         client.finish()
+    provoke_frequent_elections(fleet)
     index = settle(fleet)
     _write_the_end(fleet, recorder)
     for watcher in watchers:
@@ -126,6 +135,23 @@ def _plans(rng: random.Random, kinds: tuple[str, ...]) -> Iterator[tuple[str, ..
         yield from plans
 
 
+def provoke_frequent_elections(fleet: Fleet) -> None:
+    """Let leaders hang until every node must warn of it. After the faults alone, only some nodes would, by chance."""
+    witnessed = Counter[Node]()
+    for _ in range(HANGS_MAX):
+        leader = fleet.leader(timeout_s=PATIENCE_S)
+        leader.signal(signal.SIGSTOP)
+        # A node that hangs does not answer, so this is its successor.
+        fleet.leader(timeout_s=PATIENCE_S)
+        fleet.resume_all()
+        witnessed.update(fleet.others(leader))
+        if all(
+            witnessed[node] > ELECTIONS_MAX and "frequent_elections" in _problems_of(node) for node in fleet
+        ):
+            return
+    raise AssertionError(f"not every node warns of frequent elections, after {HANGS_MAX} leaders have hung")
+
+
 def settle(fleet: Fleet) -> int:
     """Wait until all nodes are at one index with one hash. Return the index."""
     fleet.wait_equal_state(timeout_s=PATIENCE_S)
@@ -133,17 +159,16 @@ def settle(fleet: Fleet) -> int:
     # Followers need no link to each other for an equal state, and connect again only after their retry delay.
     end_s = time.monotonic() + PATIENCE_S
     for node in fleet.nodes:
-        while problems := _problems_of(node):
+        while (problems := _problems_of(node)).keys() != {"frequent_elections"}:
             assert time.monotonic() < end_s, f"{node.name} has problems: {problems}"
             time.sleep(0.2)
     return int(status.applied_index)
 
 
-def _problems_of(node: Node) -> list[str]:
+def _problems_of(node: Node) -> dict[str, str]:
+    """Return the text of each problem by its code, without those of the fleet itself."""
     problems = wait_for("a status", lambda: node.status(timeout_s=5), timeout_s=PATIENCE_S).problems
-    # These are true of the fleet: it speaks plaintext, its disks are tmpfs mounts, and the faults end its leaders.
-    expected = "insecure", "data_in_memory", "frequent_elections"
-    return [problem.text for problem in problems if problem.code not in expected]
+    return {problem.code: problem.text for problem in problems if problem.code not in PROBLEMS_OF_THE_FLEET}
 
 
 def _write_the_end(fleet: Fleet, recorder: Recorder) -> None:
