@@ -92,7 +92,7 @@ def read_with_pandas(node: Node, python: Path) -> None:
 
 def restart_device(nodes: list[Node], python: Path) -> None:
     """Run the client's three lines before an outage of all nodes, twice during it, and after it."""
-    program = example_of("clients/python/README.md").replace("/var/lib/greenhouse/", "")
+    program = example_of("clients/python/README.md")
     program = program.replace("rbt1_…", nodes[0].token("greenhouse", "--write", "greenhouse/*"))
 
     def measure(value: int) -> None:
@@ -131,6 +131,8 @@ def main(build: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     os.chdir(folder)
+    # Otherwise the clients' default spools would outlast this run, in the home folder.
+    os.environ["XDG_STATE_HOME"] = str(folder)
     start_network(folder, build / "debian")
     nodes = form_cluster(folder)
     first = next(iter(nodes.values()))
