@@ -1,7 +1,7 @@
 """An attack succeeds once its defence is left out: its own test fails at the check that is named here.
 
 Most cases run against three nodes. The first, which is attacked, is restarted as support/weakened.py. A test that fails
-at another line proves nothing. `script/check attacks` runs these.
+at another line proves nothing. `script/check long` runs these.
 """
 
 from __future__ import annotations

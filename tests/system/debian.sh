@@ -41,14 +41,12 @@ in_root() {
 # unpack_debian RELEASE KIND: sets $base to a Debian with systemd.
 #   bare   has no Python: the package must bring all that it needs
 #   pi     has sudo, mDNS and Python as Raspberry Pi OS does, what script/install would fetch with apt, mosquitto_pub,
-#          and a DHCP server that does not start by itself
-#   walk   is a pi with what the Python SDK needs
+#          what a copy off the site needs, and a DHCP server that does not start by itself
+#   sensor is a pi with what the Python SDK needs. The checks that build the packages or the image use it
 #   proxy  has what script/install needs, and nginx, Caddy and certbot
 #   others has the databases that script/check system --compare measures
-#   house  has sudo and mDNS, and what the package needs to hold the shared address
-#   sensor is a house with what the Python SDK needs
 #   devices has Mosquitto, its clients and MicroPython
-#   managed is a sensor with SSH and what Ansible needs
+#   managed has sudo, mDNS, what the packages need, SSH, and what Ansible needs
 #   usb    has what script/install needs, udev, and the tools for ext4, FAT and exFAT
 #   cloud  has only cloud-init, and is never booted
 #   plain  has no systemd, as the base of a container image
@@ -58,12 +56,11 @@ unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
     bare) packages+=,bash-completion,libfaketime,iputils-arping ;;
-    walk) packages+=,python3-grpcio,python3-protobuf ;&
-    pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients,dnsmasq-base ;;
+    sensor) packages+=,python3-grpcio,python3-protobuf ;&
+    pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients,dnsmasq-base
+      packages+=,restic,curl,cron ;;
     proxy) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,avahi-daemon,libnss-mdns,nginx,caddy,certbot,curl ;;
     others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
-    house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
-    sensor) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,python3-grpcio,python3-protobuf ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
     managed) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping,openssh-server,python3-apt,python3-grpcio,python3-protobuf ;;
     usb) packages+=,sudo,python3,python3-venv,python3-systemd,iputils-arping,udev,kmod,e2fsprogs,dosfstools,exfatprogs ;;

@@ -1,4 +1,4 @@
-"""Measures the memory of an installed node. Run by script/check memory.
+"""Measures the memory of an installed node. Run by script/check system.
 
 The figure is what the node takes from the column `available` of `free`: the anonymous memory of its processes, and the
 unpacked executable. Pages of files are left out, because the kernel takes them back when it needs them.
@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
 from typing import Final
 
 from tests.system.commands import enter, run
-from tests.system.house.house import House
 from tests.system.house.machines import Machine, curl, wait_until
 
-MEMORY_MB_MAX: Final = 200
 HOUSE: Final = (
     sys.executable,
     "-c",
@@ -52,22 +49,15 @@ def load_pages(machine: Machine) -> None:
         get("chart", f"sensor={row['sensor']}", f"metric={row['metric']}")
 
 
-def main(package: str, write_house: Sequence[str]) -> None:
-    with House("memory", ["pi-1"]) as house:
-        (machine,) = house.boot("pi-1")
-        machine.install(house.offer(package))
-        wait_until("the service is active", machine.is_active)
-        sizes = [memory_mb(machine, "as installed")]
-        print(run(*enter("pi-1", *write_house)), end="")
-        machine.sh("raftberry", "mqtt", "broker", "on")
-        wait_until("the broker listens", lambda: ":1883 " in machine.sh("ss", "-ltn"))
-        run(*enter("pi-1", *PUBLISH))
-        sizes.append(memory_mb(machine, "with the house and the broker"))
-        machine.sh("raftberry", "login", "--yes")
-        load_pages(machine)
-        sizes.append(memory_mb(machine, "open to the network, after its pages were loaded"))
-    assert max(sizes) <= MEMORY_MB_MAX, f"the node takes more than {MEMORY_MB_MAX} MB"
-
-
-if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2:] or HOUSE)
+def measure(machine: Machine) -> list[float]:
+    """Give a fresh node a house and the broker, and open it. Return its megabytes at each stage."""
+    sizes = [memory_mb(machine, "as installed")]
+    print(run(*enter(machine.name, *HOUSE)), end="")
+    machine.sh("raftberry", "mqtt", "broker", "on")
+    wait_until("the broker listens", lambda: ":1883 " in machine.sh("ss", "-ltn"))
+    run(*enter(machine.name, *PUBLISH))
+    sizes.append(memory_mb(machine, "with the house and the broker"))
+    machine.sh("raftberry", "login", "--yes")
+    load_pages(machine)
+    sizes.append(memory_mb(machine, "open to the network, after its pages were loaded"))
+    return sizes

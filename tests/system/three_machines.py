@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.system import memory
 from tests.system.commands import run, type_secret
 from tests.system.house.devices import ask_sensor
 from tests.system.house.house import PIS, House, program
@@ -132,6 +133,10 @@ def test_the_unpacked_executable_takes_at_most_70_mb(house: House) -> None:
     assert 0 < size_bytes <= 70_000_000
 
 
+def test_a_node_with_a_house_takes_at_most_200_mb(house: House) -> None:
+    assert max(memory.measure(house.machines["pi-2"])) <= 200
+
+
 def test_the_executables_libraries_do_not_break_the_programs_that_it_calls(house: House) -> None:
     machine = house.machines["pi-1"]
     machine.sh("raftberry", "doctor", "--bundle", "/root/support.tar.gz", is_checked=False)
@@ -147,8 +152,6 @@ def test_log_lines_have_fields(house: House) -> None:
 
 def test_auto_forward_works_within_the_sandbox_with_tls_and_a_typed_token(house: House) -> None:
     site, centre = house.machines["pi-1"], house.machines["pi-2"]
-    centre.sh("raftberry", "login", "--yes")
-    wait_until("the centre is open", lambda: centre.status_of("raftberry token ca") == 0)
     token = centre.token("site", "--write", "*")
     site.write("/root/ca.pem", centre.authority_pem())
     on = ("auto-forward", "on", f"https://{house.network.addresses['pi-2']}:7442/write", "--tag", "site=a")

@@ -13,9 +13,7 @@ from tests.system.recipes.recipes import RECIPES, Recipes
 from tests.system.recipes.successors import SUCCESSOR_RECIPES, SuccessorRecipes
 
 INVITED_PASSAGES: Final = (
-    # `script/check usb-disk` mounts the stick, and tests/system/off_site.py makes the copy off the site.
-    Passage("run/backups.md", "Take a backup", "Keep a copy off the site"),
-    Passage("run/backups.md", "Restore a backup"),
+    Passage("run/backups.md", "Take a backup"),
     Passage("run/failures.md", "Replace a node"),
     Passage("run/repairs.md", "Damaged data", "A new router"),
 )

@@ -15,8 +15,10 @@ from tests.system.house.machines import Machine
 from tests.system.house.terminal import type_at_terminal
 
 _COMMAND: Final = re.compile(r"^(?:\$ )?((?:sudo|raftberry|echo) .*)", re.MULTILINE)
-_TYPED_OTHERWISE: Final = re.compile(r"sudo (mount |systemctl daemon-reload|raftberry join \S+ rbj1_)")
-"""A USB disk needs a machine with its own kernel, and a `join` is typed as the real invite printed it."""
+_TYPED_OTHERWISE: Final = re.compile(
+    r"sudo (mount |systemctl daemon-reload|raftberry join \S+ rbj1_)|raftberry backup /media/usb/off-site/"
+)
+"""A USB disk needs a kernel of its own, a `join` is typed as the real invite printed it, and a script is saved."""
 
 _ASKS: Final = re.compile(r"sudo raftberry (restore (?!--check)|import |recover$)")
 

@@ -10,6 +10,7 @@ from tests.system.house.house import PIS, program
 from tests.system.house.machines import Machine, wait_until
 from tests.system.recipes.house import DATA, NAS, DiskHouse
 from tests.system.recipes.manual import Manual
+from tests.system.recipes.off_site import OffSite
 
 ALONE: Final = ("pi-1",)
 WITH_REPLICA: Final = ("pi-1", NAS)
@@ -138,13 +139,17 @@ class Recipes:
         assert "discarded" not in status(pi)
 
     def everything_gone(self) -> None:
+        off_site = OffSite(self._house, self._manual)
+        off_site.set_up(self._first)
+        off_site.fail_each_step(self._first)
+        self._await_sensor()
         # A backup has nothing that came after it.
         self._house.cut("devices")
-        self._type(self._first, "sudo raftberry backup monday.backup")
+        off_site.copy_again(self._first)
         old_authority = self._first.authority_pem()
         self._house.cut_power("pi-1")
         self._house.mend("devices")
-        assert "#login=" in self._type(self._house.new_pi("pi-1"), "sudo raftberry restore monday.backup")
+        assert "#login=" in off_site.restore(self._house.new_pi("pi-1"))
         assert self._first.authority_pem() != old_authority
         self._start_sensor("with-new-certificate")
 

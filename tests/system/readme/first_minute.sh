@@ -1,4 +1,4 @@
-# The steps of script/check first-minute, as its user on its machine.
+# Tries script/run and pip as a user without sudo, on a Debian that has no compiler.
 set -euo pipefail
 fail() { echo "FAILED: $*" >&2; tmux capture-pane -p >&2 || true; exit 1; }
 say() { echo "$SECONDS s: $*" >&2; }

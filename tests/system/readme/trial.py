@@ -1,4 +1,4 @@
-"""Types the README's trial once with each node as the leader. Run by script/check readme."""
+"""Types the README's trial once with each node as the leader."""
 
 import json
 import os
@@ -26,7 +26,7 @@ class Terminal:
         (self._clone / "script").mkdir(parents=True)
         for name in (".venv", "docs", "script/run"):
             (self._clone / name).symlink_to(ROOT / name)
-        # The checkout is set up, and there is no network here. script/check first-minute has the real setup.
+        # The checkout is set up, and there is no network here. first_minute.sh has the real setup.
         (self._clone / "script/setup").symlink_to("/bin/true")
         self._environment = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8"}
 

@@ -1,0 +1,1 @@
+"""The README, typed from top to bottom. Run by script/check readme."""
