@@ -5,10 +5,12 @@
     result = await run_steps(steps)      # the same, for a generator of code without I/O
     wait_for_loop(loop)                  # in another thread
 
-Invariant: a task that calls these runs for at most SLICE_NS and one step in an event-loop iteration. The slice belongs
+Invariant: a task that calls these runs for at most its slice and one step in an event-loop iteration. The slice belongs
 to the task, so nested and consecutive loops share it. Any call may yield, and the state may have changed after it.
 
-Yielding after every step would be simpler, but on a busy node each iteration waits for all other work.
+On a busy node each iteration waits for all other work. So a slice is SLICE_NS, or a part of the time that the task has
+just waited if that is more. The tasks that resume in one iteration divide that part, so they cannot prolong each
+other's slices without end.
 """
 
 from __future__ import annotations
@@ -19,6 +21,8 @@ from collections.abc import AsyncGenerator, Awaitable, Generator, Iterable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
+from msgspec import Struct
+
 from appliance.times.clock import system_clock
 from appliance.times.time_slice import SLICE_NS
 
@@ -28,8 +32,23 @@ Result = TypeVar("Result")
 LOOP_WAIT_S: Final = 1.0
 """The longest wait of a thread for the loop, which may have ended."""
 
-_slice_start_ns: ContextVar[int | None] = ContextVar("slice_start_ns", default=None)
-"""The start of the current task's slice. Time that the task spent waiting counts too, which costs one early yield."""
+WAIT_PER_SLICE: Final = 3
+"""The wait that earns one unit of a slice. Long work then gets a quarter of a busy loop, and writes keep the rest."""
+
+EARNED_NS_MAX: Final = 20_000_000
+"""The most time that the tasks of one iteration earn together. It is small beside the election timeout on any board."""
+
+_slice_end_ns: ContextVar[int | None] = ContextVar("slice_end_ns", default=None)
+"""The end of the current task's slice. Time that the task spent waiting counts too, which costs one early yield."""
+
+
+class _Round(Struct):
+    """The tasks that yield before the first of them resumes."""
+
+    task_count: int = 0
+
+
+_open_round: _Round = _Round()
 
 
 async def maybe_yield() -> None:
@@ -37,10 +56,18 @@ async def maybe_yield() -> None:
 
     A task without a slice yields too, because nothing tells how long it has run.
     """
-    start_ns = _slice_start_ns.get()
-    if start_ns is None or system_clock.monotonic_ns() - start_ns >= SLICE_NS:
-        await asyncio.sleep(0)
-        _slice_start_ns.set(system_clock.monotonic_ns())
+    global _open_round  # noqa: PLW0603 - a process has one loop
+    end_ns, yielded_ns = _slice_end_ns.get(), system_clock.monotonic_ns()
+    if end_ns is not None and yielded_ns < end_ns:
+        return
+    own_round = _open_round
+    own_round.task_count += 1
+    await asyncio.sleep(0)
+    if own_round is _open_round:
+        _open_round = _Round()
+    now_ns = system_clock.monotonic_ns()
+    earned_ns = min((now_ns - yielded_ns) // WAIT_PER_SLICE, EARNED_NS_MAX)
+    _slice_end_ns.set(now_ns + max(earned_ns // own_round.task_count, SLICE_NS))
 
 
 async def yielding(items: Iterable[Item]) -> AsyncGenerator[Item, None]:
@@ -77,5 +104,5 @@ def wait_for_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 def _ensure_slice() -> None:
     """Start the task's first slice, so that a short request never yields."""
-    if _slice_start_ns.get() is None:
-        _slice_start_ns.set(system_clock.monotonic_ns())
+    if _slice_end_ns.get() is None:
+        _slice_end_ns.set(system_clock.monotonic_ns() + SLICE_NS)

@@ -14,7 +14,7 @@ from appliance.times.clock import system_clock
 
 SLICE_NS: Final = 2_000_000
 """The time for which one task or callback may run before it yields. A commit needs several event-loop iterations, and
-each of them may have to wait this long."""
+each of them may have to wait this long. On a busy loop, a task earns a longer slice (`node/yielding.py`)."""
 
 ITEMS_PER_STEP: Final = 16
 """The step size for items that take only microseconds, so that reading the clock adds little to their cost."""

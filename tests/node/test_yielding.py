@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from appliance.node.yielding import maybe_yield, run_steps, yielding
+from appliance.node.yielding import EARNED_NS_MAX, WAIT_PER_SLICE, maybe_yield, run_steps, yielding
 from appliance.times.clock import system_clock
 from appliance.times.time_slice import SLICE_NS
 
@@ -66,6 +66,42 @@ async def test_short_loops_of_one_task_share_its_slice(work):
 async def test_each_task_has_a_slice_of_its_own(work):
     await asyncio.gather(run_steps(work.steps(8)), run_steps(work.steps(8)))
     assert work.steps_by_iteration == [8, 8]
+
+
+async def iterations_beside(work: Work, other_ns: int, *, task_count: int) -> list[int]:
+    """Run long tasks beside other work in each iteration. Return the time that they took of each iteration."""
+    step_ns = SLICE_NS // 4
+    tasks = asyncio.gather(*(run_steps(work.steps(400)) for _ in range(task_count)))
+    while not tasks.done():
+        work.now_ns += other_ns
+        await asyncio.sleep(0)
+    return [count * step_ns for count in work.steps_by_iteration]
+
+
+@pytest.mark.parametrize(
+    ("other_ns", "slice_ns"),
+    [
+        (0, SLICE_NS),
+        (WAIT_PER_SLICE * SLICE_NS, SLICE_NS),
+        (WAIT_PER_SLICE * SLICE_NS * 5, SLICE_NS * 5),
+        (WAIT_PER_SLICE * EARNED_NS_MAX, EARNED_NS_MAX),
+        (WAIT_PER_SLICE * EARNED_NS_MAX * 100, EARNED_NS_MAX),
+    ],
+)
+async def test_a_task_gets_a_share_of_a_busy_loop(work, other_ns, slice_ns):
+    first, *others, _ = await iterations_beside(work, other_ns, task_count=1)
+    assert (first, set(others)) == (SLICE_NS, {slice_ns})
+
+
+@pytest.mark.parametrize("task_count", [2, 5, 10, 40])
+async def test_the_tasks_of_a_busy_loop_divide_one_share(work, task_count):
+    taken_ns = await iterations_beside(work, 100 * EARNED_NS_MAX, task_count=task_count)
+    assert max(taken_ns) == max(EARNED_NS_MAX, task_count * SLICE_NS)
+
+
+@pytest.mark.parametrize("task_count", [2, 5, 10, 40])
+async def test_long_tasks_do_not_prolong_each_others_slices(work, task_count):
+    assert max(await iterations_beside(work, 0, task_count=task_count)) == task_count * SLICE_NS
 
 
 async def test_a_generator_is_resumed_when_the_future_that_it_yielded_is_done():
