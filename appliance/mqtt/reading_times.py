@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -103,7 +103,7 @@ def comparable(number: float) -> float:
     return math.inf if math.isnan(number) else number
 
 
-class _History(Struct):
+class _History(Struct, gc=False):
     """The earlier messages of a series, as far as they decide the time of the next one."""
 
     own: TimedNumber | None = None
@@ -151,29 +151,36 @@ class OwnTimes:
         """The times that values got in place of their own."""
 
     def time_after(
-        self, series: SeriesKey, last_ns: int, own_ns: int | None, number: float, arrival_ns: int
+        self,
+        series: Sequence[SeriesKey],
+        last_ns: int,
+        own_ns: int | None,
+        numbers: Sequence[float],
+        arrival_ns: int,
     ) -> int | None:
-        """Fast path of `time_of` for a new message: return its time if that is later than all that the series has.
+        """Fast path of `time_of` for a new message with a number of each series: return its time if that is the latest.
 
-        last_ns: the series has no later reading. Return None, with nothing changed, if `time_of` must decide.
+        last_ns: no series has a later reading. Return None, with nothing changed, if `time_of` must decide.
         """
-        history = self._histories.get(series)
-        time_ns = arrival_ns if own_ns is None else own_ns
-        if (
-            history is None
-            or history.has_lost_floor
-            or time_ns <= max(last_ns, history.stored_ns, history.floor_ns)
-        ):
+        time_ns = ArrivalTime(arrival_ns) if own_ns is None else own_ns
+        histories = list(filter(None, map(self._histories.get, series)))
+        if time_ns <= last_ns or len(histories) < len(series):
             return None
-        if own_ns is None:
-            time_ns = ArrivalTime(arrival_ns)
-            history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, arrival_ns + 1)
-        elif own_ns in history.overtaken or (history.own and history.own.time_ns == own_ns):
-            return None
-        else:
-            history.own, history.named_at_ns = TimedNumber(own_ns, number), arrival_ns
-        history.arrival_ns, history.stored_ns, history.is_in_run = arrival_ns, time_ns, own_ns is not None
-        self._histories.move_to_end(series)
+        for history in histories:
+            if history.has_lost_floor or time_ns <= history.stored_ns or time_ns <= history.floor_ns:
+                return None
+            if own_ns is not None and (
+                own_ns in history.overtaken or (history.own and history.own.time_ns == own_ns)
+            ):
+                return None
+        overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, arrival_ns + 1)
+        for key, history, number in zip(series, histories, numbers, strict=True):
+            if own_ns is None:
+                history.overtaken = overtaken
+            else:
+                history.own, history.named_at_ns = TimedNumber(own_ns, number), arrival_ns
+            history.arrival_ns, history.stored_ns, history.is_in_run = arrival_ns, time_ns, own_ns is not None
+            self._histories.move_to_end(key)
         return time_ns
 
     def time_of(

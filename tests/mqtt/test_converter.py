@@ -399,7 +399,7 @@ def test_the_fast_path_gives_the_times_that_the_rules_give() -> None:
         for second in range(40):
             arrival_ns, number = NOW_NS + second * SECOND_NS, rng.randrange(3)
             own_ns = rng.choice([None, arrival_ns + rng.randint(-2, 2) * SECOND_NS])
-            time_ns = times.time_after(DOOR, max(stored), own_ns, number, arrival_ns) if is_fast else None
+            time_ns = times.time_after([DOOR], max(stored), own_ns, [number], arrival_ns) if is_fast else None
             fast_count += time_ns is not None
             slow = times.time_of(DOOR, own_ns, number, arrival_ns, is_repeated=False, now_ns=arrival_ns)
             if time_ns := time_ns or finish(slow):

@@ -1,26 +1,29 @@
-"""The fast path for a message that differs from the last one of its topic only in its numbers: it skips the parser.
+"""The fast path for a message that differs from the last one of its topic only in its numbers and its time.
 
-A *form* is a payload without its numbers. When a form comes for the second time, the parser reads it once with unique
-placeholders for the numbers, which shows the series of each.
+A *form* is a payload without these. When a form comes for the second time, the parser reads it once with unique
+placeholders for the numbers, which shows the series of each. Later messages of the form skip the parser.
 
-Invariant: the values are those that the parser would find. A form is used only if each number is a reading or the
-message's time, nothing is left out, and all its series exist and are named after the topic. Loop thread only.
+Invariant: the result is the parser's, but for the texts of omissions. A form is used only if each number is a reading
+or the message's time, and while the parser would get the same answers about series. Loop thread only.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from functools import partial
+from itertools import repeat
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
-from appliance.mqtt.messages.parsed import MessageRefused, NameSource, Value
+from appliance.mqtt.messages.parsed import MessageRefused, NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
-from appliance.mqtt.messages.reader import Exists, MessageReader
+from appliance.mqtt.messages.reader import Exists, IsDiscovered, MessageReader
 from appliance.mqtt.messages.topics import Filters
-from appliance.names.from_tags import sensor_name
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.time_slice import finish
 from appliance.util.bounded_cache import BoundedCache
@@ -39,17 +42,41 @@ _NUMBER: Final = re.compile(rb"(?<![^:\[, ])(-?(?:0|[1-9]\d{0,14}+)(?:\.\d++)?)(
 
 _TIME_KEY: Final = re.compile(rb'"(%s)"\s*+:\s*+([\d.]*+)' % "|".join(TIME_KEYS).encode())
 
-Slot = tuple[Series, int | None, float]
-"""A series, and the index of its number in the payload. Without one, the form holds the value, as in `"ON"`."""
+_TIME_TEXT: Final = re.compile(
+    rb'"(%s)"\s*+:\s*+"(\d{4}-\d\d-\d\d[T ]\d\d:[\d:.Z+-]++)"' % "|".join(TIME_KEYS).encode()
+)
+
+_new_value: Final[Callable[[tuple[Series, float | str, int | None]], Value]] = partial(tuple.__new__, Value)
+"""Makes a Value without a call in Python, which would be most of the cost of a number."""
+
+
+class _Layout(Struct, frozen=True):
+    """What the parser has found in a form."""
+
+    found: ParsedMessage
+    series: list[Series]
+    indexes: list[int]
+    """For each series, the index of its content among the payload's numbers and then `constants`."""
+
+    constants: list[float | str]
+    """The contents that the form itself holds, as in `"ON"`."""
+
+    time_number: tuple[str, int] | None
+    """The key of the message's time and the index of its number, if the time is a number."""
+
+    existing: dict[tuple[Series, bool], bool]
+    discovered: dict[Series, bool]
+    """All that the parser has asked about series, with the answers."""
 
 
 class _PayloadForm(Struct):
     pieces: list[bytes]
-    slots: list[Slot] | None = None
-    """None until the form comes again. Empty if only the parser can read it."""
+    unusable_times: dict[str, str]
+    """Why the text of its time is not used, by its key."""
 
-    time: tuple[Series, int] | None = None
-    """The sensor and the key of the message's time, and the index of its number."""
+    is_parsed: bool = False
+    layout: _Layout | None = None
+    """None until the form comes again, and if only the parser can read it."""
 
 
 class PayloadForms:
@@ -58,69 +85,111 @@ class PayloadForms:
         self._exists = exists
         self._forms: BoundedCache[str, _PayloadForm] = BoundedCache(SIZE_BYTES_MAX)
 
-    def clear(self) -> None:
-        self._forms.clear()
-
-    def read(self, topic: str, payload: bytes, now_ns: int) -> list[Value] | None:
-        """Return a message's values by the cached form of its topic, or None if it needs the full parser."""
+    def read(
+        self, topic: str, payload: bytes, now_ns: int, is_discovered: IsDiscovered
+    ) -> ParsedMessage | None:
+        """Read a message by the cached form of its topic. Return None if it needs the full parser."""
         if len(topic) + len(payload) > MESSAGE_BYTES_MAX:
             return None
-        parts = _NUMBER.split(payload)
-        pieces = parts[::2]
-        form = self._forms.get(topic)
-        if form is None or form.pieces != pieces:
-            count = len(pieces) + payload.count(b",")
-            self._forms.put(topic, _PayloadForm(pieces), len(topic) + len(payload) + count * _PART_BYTES)
-            return None
-        if form.slots is None:
-            form.slots, form.time = self._slots_of(topic, parts, now_ns)
-        time_ns = None
-        if form.time is not None:
-            series, number_index = form.time
-            time_ns = own_time({series[1]: float(parts[2 * number_index + 1])}, now_ns).time_ns
-            # A time that has a series is a reading too.
-            if time_ns is None or self._exists(series, False):
+        undated, time_ns, unusable_times = payload, None, {}
+        if dated := _TIME_TEXT.search(payload):
+            time_ns, _, unusable_times, ahead_ns = own_time({dated[1].decode(): dated[2].decode()}, now_ns)
+            if ahead_ns is not None or (time_ns is None and not unusable_times):
                 return None
-        values = [
-            Value(series, constant if index is None else float(parts[2 * index + 1]), time_ns)
-            for series, index, constant in form.slots
-            if self._exists(series, False)
-        ]
-        return values if values and len(values) == len(form.slots) else None
+            undated = payload[: dated.start(2)] + payload[dated.end(2) :]
+        parts = _NUMBER.split(undated)
+        pieces = parts[::2]
+        # A payload without the text of its time differs from one whose time is empty.
+        pieces.append(dated[1] if dated else b"")
+        form = self._forms.get(topic)
+        if form is None or form.pieces != pieces or form.unusable_times != unusable_times:
+            size_bytes = len(topic) + len(payload) + (len(pieces) + payload.count(b",")) * _PART_BYTES
+            self._forms.put(topic, _PayloadForm(pieces, unusable_times), size_bytes)
+            return None
+        if not form.is_parsed or (form.layout and self._is_outdated(form.layout, is_discovered)):
+            form.is_parsed = True
+            form.layout = self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered)
+        if (layout := form.layout) is None:
+            return None
+        contents = [*map(float, parts[1::2]), *layout.constants]
+        if layout.time_number is not None:
+            key, index = layout.time_number
+            if (time_ns := own_time({key: contents[index]}, now_ns).time_ns) is None:
+                return None
+        cells = zip(layout.series, map(contents.__getitem__, layout.indexes), repeat(time_ns))
+        return replace(layout.found, values=list(map(_new_value, cells)))
 
-    def _slots_of(
-        self, topic: str, parts: list[bytes], now_ns: int
-    ) -> tuple[list[Slot], tuple[Series, int] | None]:
-        """Parse a payload with placeholders for its numbers. Return the slot of each value, and that of the timestamp.
+    def _is_outdated(self, layout: _Layout, is_discovered: IsDiscovered) -> bool:
+        return any(self._exists(*asked) != answer for asked, answer in layout.existing.items()) or any(
+            is_discovered(series) != answer for series, answer in layout.discovered.items()
+        )
 
-        No slots mean that this form always needs the parser.
+    def _layout_of(
+        self,
+        topic: str,
+        payload: bytes,
+        dated: re.Match[bytes] | None,
+        time_ns: int | None,
+        now_ns: int,
+        is_discovered: IsDiscovered,
+    ) -> _Layout | None:
+        """Parse a payload with placeholders for its numbers. Return None if its form always needs the parser.
+
+        dated: the text of its time, which gives `time_ns`.
         """
+        marked = _NUMBER.split(payload)
         # The placeholders are plausible times, so a key that can hold the message's time shows itself.
-        placeholders = [now_ns // SECOND_NS - index + 0.125 for index in range(len(parts) // 2)]
-        marked = parts.copy()
+        placeholders = [now_ns // SECOND_NS - index + 0.125 for index in range(len(marked) // 2)]
         marked[1::2] = [b"%.3f" % placeholder for placeholder in placeholders]
         payload = b"".join(marked)
-        reader = MessageReader(topic, payload, now_ns, self._filters, self._exists)
+        existing: dict[tuple[Series, bool], bool] = {}
+        discovered: dict[Series, bool] = {}
+        reader = MessageReader(
+            topic,
+            payload,
+            now_ns,
+            self._filters,
+            lambda series, is_text: existing.setdefault((series, is_text), self._exists(series, is_text)),
+            lambda series: discovered.setdefault(series, is_discovered(series)),
+        )
         try:
             finish(reader.read())
         except MessageRefused:
-            return [], None
+            return None
         found = reader.found
-        if found.naming is not NameSource.TOPIC or reader.items.has_found:
-            return [], None
-        indexes = {placeholder: index for index, placeholder in enumerate(placeholders)}
-        time, marked_ns = None, None
+        is_named_by_content = (
+            found.naming is not NameSource.TOPIC or reader.items.has_found or found.identifiers
+        )
+        if is_named_by_content or found.ahead_ns is not None or not found.values:
+            return None
+
+        unread = {placeholder: index for index, placeholder in enumerate(placeholders)}
         # An escape could hide a second key of a time.
         keys = [] if b"\\" in payload else _TIME_KEY.findall(payload)
+        time_number = None
+        if dated and len(keys) != 1:
+            return None
         if len(keys) == 1 and keys[0][1] in marked[1::2]:
             key, placeholder = keys[0][0].decode(), float(keys[0][1])
-            time = (sensor_name(topic), key), indexes.pop(placeholder)
-            marked_ns = own_time({key: placeholder}, now_ns).time_ns
-        slots: list[Slot] = []
-        for series, content, time_ns in found.values:
-            is_time = time is not None and content == placeholders[time[1]]
-            if not isinstance(content, float) or time_ns != marked_ns or is_time:
-                return [], None
-            slots.append((series, indexes.pop(content, None), content))
-        is_usable = not (indexes or found.counts or found.identifiers)
-        return (slots, time) if is_usable else ([], None)
+            time_number = key, unread[placeholder]
+            time_ns = own_time({key: placeholder}, now_ns).time_ns
+
+        indexes: list[int] = []
+        constants: list[float | str] = []
+        for _, content, own_ns in found.values:
+            holds_time = dated is not None and isinstance(content, str) and dated[2].decode() in content
+            if own_ns != time_ns or holds_time:
+                return None
+            if isinstance(content, float) and content in unread:
+                indexes.append(unread.pop(content))
+            else:
+                indexes.append(len(placeholders) + len(constants))
+                constants.append(content)
+        if time_number:
+            unread.pop(placeholders[time_number[1]], None)
+        if unread:
+            return None
+        series = [value.series for value in found.values]
+        return _Layout(
+            replace(found, values=[]), series, indexes, constants, time_number, existing, discovered
+        )

@@ -146,7 +146,7 @@ class ListItems:
         """The values to store for NAME_METRIC."""
 
         self.has_found = False
-        """Whether an item had a time or a key for a name, so that its series may depend on its numbers."""
+        """Whether an item had a key for a time or a name, so that its series may depend on its numbers or the clock."""
 
     def leaves(self, parent: Leaf, base: Leaf | None = None) -> Iterator[Leaf | None]:
         """Yield the items of the list at `parent`, each at its path and with its time, and None between steps.
@@ -222,7 +222,8 @@ class ListItems:
             )
 
         item = named(_name_parts(undated, has_other_id=has_other_id, may_be_numbered=may_be_numbered))
-        self.has_found |= bool(item.name or time_ns or bases) or not _NAMING_KEYS.isdisjoint(content)
+        may_be_dated = bool(time_ns or time.unusable) or isinstance(content.get("value"), tuple)
+        self.has_found |= bool(item.name or bases) or may_be_dated or not _NAMING_KEYS.isdisjoint(content)
         own_id = "" if item.name or has_other_id else name_text(content.get("id"))
         if own_id and _is_bare_value(undated):
             item.as_tag = named({"id": own_id})

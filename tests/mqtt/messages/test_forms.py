@@ -5,9 +5,11 @@ from __future__ import annotations
 import random
 
 import pytest
+from msgspec.structs import replace
 
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.forms import PayloadForms
+from appliance.mqtt.messages.parsed import ParsedMessage
 from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters
 
@@ -16,9 +18,14 @@ FILTERS = Filters(["#"])
 
 TOPICS = ["room/a", "room/7", "rtl_433/x/events", "domoticz/out", "room/id", "room/set", "a"]
 KEYS = ["t", "h", "t", "time", "ts", "id", "idx", "model", "channel", "nvalue", "version", "a 5 b", "value"]
-WORDS = ['"ON"', "true", "null", '"heat"', '"5"', '" 5 "', '"007"', "nan", "1e3"]
+WORDS = ['"ON"', "true", "null", '"heat"', '"5"', '" 5 "', '"007"', "nan", "1e3", '"#"', '"#"', '"at 5 pm"']
 NUMBERS = ["0", "-0", "7", "7", "21.5", "-3.25", "1799999999", "1799999999000", "999999999999999"]
 NUMBERS += ["1234567890123456", "007", "1.", "1e5"]
+TIMES = [
+    *3 * ["2027-01-15T07:59:00Z", "2027-01-15T07:58:00+00:00", "2027-01-15T08:00:00"],
+    "2027-01-15 07:59:30",
+]
+TIMES += ["2027-01-15T09:00:00Z", "1970-01-01T00:00:05Z", "2027-13-15T07:59:00Z", "", "1799999999"]
 OTHER_FORMS = ["@", " @ ", "[@,@]", '[@, "a"]', "@ @", "1799999999:@", "m a=1,b=2 @", "m a=@", "ON", "@ W"]
 OTHER_FORMS += [
     *['{"t":@,"ts":@}'] * 3,
@@ -28,11 +35,16 @@ OTHER_FORMS += [
     '{"time": @, "t":"ON"}',
     '{"t":@,"h":{"ts":@}}',
     '{"ts":@,"t":@,"time":"1799999999"}',
+    *['{"Time":"#","a":{"t":@,"h":[@,@]},"unit":"C"}'] * 6,
+    '{"Time":"#","t":@,"ts":@}',
+    '{"t":@,"h":{"time":"#"}}',
+    '[{"time":"#","t":@}]',
+    '"time":"#"',
 ]
 
 
 def random_form(rng: random.Random, depth: int = 0) -> str:
-    """Return a payload with @ in place of its numbers."""
+    """Return a payload with @ in place of its numbers, and # in place of the texts of times."""
     if depth == 0 and rng.random() < 0.3:
         return rng.choice(OTHER_FORMS)
     if depth and rng.random() < 0.8:
@@ -48,42 +60,78 @@ def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> N
     rng = random.Random(1)
     missing: set[int] = set()
 
-    def exists(series: Series, _is_text: bool) -> bool:
-        if series[1] in ("time", "ts"):
-            return bool(missing)
+    def exists(series: Series, is_text: bool) -> bool:
+        if is_text or series[1] in ("time", "Time", "ts"):
+            return 0 in missing
         return len(series[0] + series[1]) % 4 not in missing
 
+    def is_discovered(_: Series) -> bool:
+        return 1 in missing
+
     forms = PayloadForms(FILTERS, exists)
-    read_count = timed_count = 0
+    read_count = timed_count = left_out_count = 0
     for _ in range(3_000):
         topic, pieces = rng.choice(TOPICS), random_form(rng).split("@")
         for _ in range(6):
             missing = {rng.randrange(4)} if rng.random() < 0.2 else set()
-            payload = (pieces[0] + "".join(rng.choice(NUMBERS) + piece for piece in pieces[1:])).encode()
-            if (values := forms.read(topic, payload, NOW_NS)) is not None:
-                reader = MessageReader(topic, payload, NOW_NS, FILTERS, exists)
+            text = pieces[0] + "".join(rng.choice(NUMBERS) + piece for piece in pieces[1:])
+            payload = text.replace("#", rng.choice(TIMES)).encode()
+            if found := forms.read(topic, payload, NOW_NS, is_discovered):
+                reader = MessageReader(topic, payload, NOW_NS, FILTERS, exists, is_discovered)
                 list(reader.read())
-                found = reader.found
-                assert (repr(found.values), found.counts, found.identifiers) == (repr(values), {}, []), (
-                    payload
-                )
+                assert without_examples(found) == without_examples(reader.found), payload
                 read_count += 1
-                timed_count += values[0].time_ns is not None
+                timed_count += found.values[0].time_ns is not None
+                left_out_count += bool(found.counts)
     assert read_count > 1_000
     assert timed_count > 50
+    assert left_out_count > 50
 
 
-@pytest.mark.parametrize("form", [b"%d", b'{"state":"ON","power":%d.5,"update":{"phases":[1, 2]}}'])
+def without_examples(found: ParsedMessage) -> str:
+    return repr(replace(found, omissions=[(each.reason, each.path) for each in found.omissions]))
+
+
+def never(*_: object) -> bool:
+    return False
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        b"%d",
+        b'{"state":"ON","power":%d.5,"update":{"phases":[1, 2]}}',
+        b'{"Time":"2027-01-15T07:59:0%dZ","ENERGY":{"Power":7},"TempUnit":"C"}',
+        b'{"Time":"2027-01-15T07:59:0%d","ENERGY":{"Power":7},"TempUnit":"C"}',
+    ],
+)
 def test_the_second_message_of_a_form_needs_no_parser(form: bytes) -> None:
-    forms = PayloadForms(FILTERS, lambda *_: True)
-    assert forms.read("room/plug", form % 1, NOW_NS) is None
-    assert forms.read("room/plug", form % 2, NOW_NS)
+    forms = PayloadForms(FILTERS, lambda _, is_text: not is_text)
+    assert forms.read("room/plug", form % 1, NOW_NS, never) is None
+    assert forms.read("room/plug", form % 2, NOW_NS, never)
 
 
 def test_a_form_with_a_time_needs_the_parser_only_if_the_time_is_not_plausible() -> None:
     forms = PayloadForms(FILTERS, lambda series, _: series[1] == "power")
-    read = [
-        forms.read("room/plug", b'{"power":7,"ts":%d}' % time_s, NOW_NS)
+    first, second, third = (
+        forms.read("room/plug", b'{"power":7,"ts":%d}' % time_s, NOW_NS, never)
         for time_s in (1_799_999_998, 1_799_999_999, 1_900_000_000)
-    ]
-    assert read == [None, [(("room/plug", "power"), 7.0, NOW_NS - 1_000_000_000)], None]
+    )
+    assert (first, second.values, third) == (
+        None,
+        [(("room/plug", "power"), 7.0, NOW_NS - 1_000_000_000)],
+        None,
+    )
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b'{"t":1,"time":"1800000600"}',
+        b'[{"t":1,"date":"2027-01-15T08:10:00Z"}]',
+        b'[{"value":{"Value":1,"SourceTimestamp":"2027-01-15T08:10:00Z"}}]',
+    ],
+)
+def test_a_message_whose_time_is_ahead_has_no_form_because_the_clock_will_reach_it(payload: bytes) -> None:
+    forms = PayloadForms(FILTERS, never)
+    assert [forms.read("room/plug", payload, NOW_NS, never) for _ in range(2)] == [None, None]
