@@ -29,14 +29,17 @@ SETTINGS: Final = {
     "RAFTBERRY_WATCH__KEEP_BYTES": "16MiB",
 }
 
-PROGRAM: Final = Program("plant", command=(sys.executable, "-m", "tests.system.plant.node"), may_fork=False)
 
-
-def make_nodes(folder: Path, disk_bytes: int) -> list[Node]:
+def make_nodes(folder: Path, disk_bytes: int, *, is_slowed: bool) -> list[Node]:
+    # On a slow core, searches every half minute would be the largest part of the load that is timed.
+    pace = "real" if is_slowed else "often"
+    program = Program(
+        "plant", command=(sys.executable, "-m", "tests.system.plant.node", pace), may_fork=False
+    )
     nodes = []
     for number in (1, 2, 3):
         prefix = enter(f"pi-{number}", ROOT / "build/benchmarks/slow_flush", *FLUSH_MS)
-        node = make_pi(folder, number, prefix=prefix, program=PROGRAM, settings=SETTINGS)
+        node = make_pi(folder, number, prefix=prefix, program=program, settings=SETTINGS)
         node.data.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"size={disk_bytes},mode=0700", "tmpfs", node.data)
         nodes.append(node)

@@ -80,7 +80,7 @@ class Plant:
         count = hours * HOUR_NS * (len(self._fast) / FAST_NS + len(self._slow) / SLOW_NS)
         # Room for the store and a snapshot, the journal and storage.disk_free_min, and little more.
         disk_bytes = int(2.2 * READING_BYTES * count) + (600 << 20)
-        self.nodes = machines.make_nodes(folder, disk_bytes)
+        self.nodes = machines.make_nodes(folder, disk_bytes, is_slowed=slowdown > 1)
         self._memory = machines.MemoryWatch(self.nodes)
         self._written: dict[Signal, range] = {}
         """The span of time that was written of each series."""
