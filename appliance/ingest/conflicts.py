@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Final
@@ -27,7 +28,8 @@ from appliance.names.origin_sets import unpack
 from appliance.names.twins import is_site, twin_of
 from appliance.node.span_deletes import delete_moved
 from appliance.node.standby import AnyNode
-from appliance.node.yielding import maybe_yield
+from appliance.node.together import SERIES_AT_ONCE, for_each
+from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.settings.writers import Obstacle, mover_name
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -89,14 +91,22 @@ class Conflicts:
         order = refs.argsort(kind="stable")
         in_order = refs[order]
         repeated = [np.empty(0, np.int64)]
-        for ref, _ in doubtful:
-            at = order[in_order.searchsorted(ref) : in_order.searchsorted(ref, "right")]
-            # If another request has overtaken this one, the write is refused again and goes on from there.
-            with suppress(ConditionFailed):
-                repeated.append(await self._resolve_series(ref, batch, at))
+        # The numbers and the texts of a name share a twin, so they go one after the other.
+        by_names: defaultdict[Series, list[int]] = defaultdict(list)
+        async for ref, _ in yielding(doubtful):
+            if series := state.series_by_ref(ref):
+                by_names[series.names].append(ref)
+
+        async def resolve_refs(own_refs: list[int]) -> None:
+            for ref in own_refs:
+                at = order[in_order.searchsorted(ref) : in_order.searchsorted(ref, "right")]
+                # If another request has overtaken this one, the write is refused again and goes on from there.
+                with suppress(ConditionFailed):
+                    repeated.append(await self._resolve_series(ref, batch, at))
             if len(self._repeats) >= REPEATS_AT_ONCE:
                 await self._commit_repeats()
-            await maybe_yield()
+
+        await for_each(by_names.values(), resolve_refs, at_once=SERIES_AT_ONCE)
         await self._commit_repeats()
         return np.concatenate(repeated)
 
@@ -163,7 +173,7 @@ class Conflicts:
     ) -> bool:
         """Return whether these sorted times and those repeated before make one span without any other reading."""
         first, last = times[[0, -1]].tolist()
-        spans = [Span(first, last)]
+        spans = [Span(first + 1, last - 1)]
         if before is not None:
             spans = [Span(first, before.first_unix_nano - 1), Span(before.last_unix_nano + 1, last)]
         for span in (span for span in spans if span.first <= span.last):
@@ -176,6 +186,15 @@ class Conflicts:
     async def _are_stored(self, names: Series, is_text: bool, batch: Batch, at: Column) -> bool:
         """Return whether a series has each of the batch's readings at `at`, with the same value."""
         times, bits = batch.times[at], batch.bits[at]
+        last = self._node.state.find_series(*names, is_text=is_text)
+        if (
+            not is_text
+            and last is not None
+            and last.value_type is not None
+            and (times == last.last_time).all()
+        ):
+            # Two sources mostly meet at the newest reading, which is in memory.
+            return bool((bits == last.stats.last_bits[last.row]).all())
         found_count = 0
         spec = _query(names, is_text, Span(times.min().item(), times.max().item()))
         async with aclosing(await self._node.query(spec)) as result:

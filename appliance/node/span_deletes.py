@@ -19,15 +19,16 @@ from msgspec.structs import replace
 
 from appliance.errors import ConditionFailed
 from appliance.model import FLOAT_TYPE, TEXT_TYPE, Position
-from appliance.names.globs import matcher
+from appliance.names.globs import literal_prefix, matcher
 from appliance.names.roll_ups import ALL_FIGURES, Width, roll_up_metric
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
+from appliance.node.together import SERIES_AT_ONCE, for_each
 from appliance.node.yielding import yielding
 from appliance.state import SeriesInfo, SeriesLatest
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
@@ -68,13 +69,22 @@ async def delete_span(
     rolled_from = node.state.retention.policies.rolled_from
     affected: set[tuple[str, str, bool]] = set()
     reading_count = 0
-    for info, its_span, is_matched in await spans_to_delete(node, sensor, metric, span):
-        if not is_matched:
-            if await _delete(node, info, its_span, deadline_ns=deadline_ns):
-                affected.add((info.sensor, rolled_from(info.metric)[0], False))
-        elif count := await _delete_with_cut_windows(node, info, span, deadline_ns=deadline_ns):
-            affected.add((info.sensor, info.metric, info.value_type is TEXT_TYPE))
-            reading_count += count
+    # A series and its roll-ups keep their order.
+    by_source: defaultdict[Names, list[tuple[SeriesInfo, Span, bool]]] = defaultdict(list)
+    async for each in yielding(await spans_to_delete(node, sensor, metric, span)):
+        by_source[each[0].sensor, rolled_from(each[0].metric)[0]].append(each)
+
+    async def delete_of(source: Names) -> None:
+        nonlocal reading_count
+        for info, its_span, is_matched in by_source[source]:
+            if not is_matched:
+                if await _delete(node, info, its_span, deadline_ns=deadline_ns):
+                    affected.add((*source, False))
+            elif count := await _delete_with_cut_windows(node, info, span, deadline_ns=deadline_ns):
+                affected.add((info.sensor, info.metric, info.value_type is TEXT_TYPE))
+                reading_count += count
+
+    await for_each(by_source, delete_of, at_once=SERIES_AT_ONCE)
     return Deleted(node.state.position, len(affected), reading_count)
 
 
@@ -120,8 +130,9 @@ async def spans_to_delete(
     is_wanted = matcher(metric)
     matching: list[SeriesInfo] = []
     roll_ups: defaultdict[tuple[str, str], list[tuple[SeriesInfo, RollUpWindows]]] = defaultdict(list)
-    with await node.reserve_listing(sensor, "*") as reservation:
-        listed = node.state.begin_series(sensor, "*", include_text=True)
+    with_roll_ups = f"{literal_prefix(metric)}*"
+    with await node.reserve_listing(sensor, with_roll_ups) as reservation:
+        listed = node.state.begin_series(sensor, with_roll_ups, include_text=True)
         await capture(listed)
         reservation.keep(listed.taken_count)
         async for info in yielding(listed.results()):
@@ -196,6 +207,8 @@ async def _delete(
         found = next((series for series in of_name if (series.value_type is TEXT_TYPE) == is_text), None)
         if found is None or found.first_time is None or found.last_time is None:
             return 0
+        if not span.meets(found.first_time, found.last_time):
+            return 0
         operation = command_pb2.DeleteReadings(
             sensor=info.sensor,
             metric=info.metric,
@@ -211,12 +224,12 @@ async def _delete(
         # The operation carries the first and the last reading that remain, which `apply` cannot look up.
         before = (
             await _edge_reading(node, info, None, span.first, descending=False)
-            if span.first > TIME_MIN
+            if span.first > found.first_time
             else None
         )
         after = (
             await _edge_reading(node, info, span.last + 1, None, descending=True)
-            if span.last < TIME_MAX
+            if span.last < found.last_time
             else None
         )
         first = before or (
@@ -246,12 +259,12 @@ async def _delete(
 
 async def _count_with_nan(node: AnyNode, info: SeriesInfo, span: Span) -> int:
     """Count the readings in `span`. Past RECOUNTED_READINGS_MAX, the result may leave NaN out."""
-    count = await _count(node, info, span)
-    if info.value_type is not FLOAT_TYPE or count >= RECOUNTED_READINGS_MAX:
-        return count
+    if info.value_type is not FLOAT_TYPE:
+        return await _count(node, info, span)
     spec = replace(_span_query(info, span), limit=RECOUNTED_READINGS_MAX)
     async with aclosing(await node.query(spec)) as result:
-        return sum([len(chunk.times) async for chunks in result for chunk in chunks])
+        count = sum([len(chunk.times) async for chunks in result for chunk in chunks])
+    return count if count < RECOUNTED_READINGS_MAX else max(count, await _count(node, info, span))
 
 
 async def _count(node: AnyNode, info: SeriesInfo, span: Span) -> int:

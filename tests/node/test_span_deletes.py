@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from functools import partial
 
 import pytest
 
@@ -11,6 +12,7 @@ from appliance.errors import ConditionFailed, Overloaded
 from appliance.names.policies import Policy, RollUp
 from appliance.node import span_deletes
 from appliance.node.span_deletes import TRIES_MAX, delete_span
+from appliance.node.together import SERIES_AT_ONCE
 from appliance.state.retention.policies import set_policy
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.series.stats import NOTHING_WRITTEN
@@ -146,4 +148,17 @@ async def test_all_series_are_listed_once_however_many_match(
     monkeypatch.setattr(node.state, "begin_series", counted)
     deleted = await delete_span(node, "*", "m", Span(5, 9), deadline_ns=None)
     assert deleted.series_count == 30
-    assert [names for names in listed if "*" in names] == [("*", "*")]
+    assert [names for names in listed if "*" in names] == [("*", "m*")]
+
+
+async def test_the_deletes_of_several_series_wait_for_their_commits_together(node: MemoryNode) -> None:
+    for place in range(2 * SERIES_AT_ONCE):
+        await node.commit(write([1, 5], [1.0, 5.0], f"s{place}"))
+    submit, held = node.submit, []
+    node.submit = lambda *arguments, **options: held.append(partial(submit, *arguments, **options))
+    deleting = asyncio.create_task(delete_span(node, "*", "m", Span(5, 9), deadline_ns=None))
+    await until(lambda: len(held) == SERIES_AT_ONCE)
+    node.submit = submit
+    for release in held:
+        release()
+    assert (await deleting).reading_count == 2 * SERIES_AT_ONCE

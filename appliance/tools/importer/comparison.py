@@ -65,10 +65,12 @@ class Comparison:
                     for one in part.corrections:
                         self._corrections[composed(one.sensor), composed(one.metric)].append(one)
 
-    def compare(self, series: CollectedSeries, readings: Readings, *, exists: bool) -> Compared:
+    def compare(
+        self, series: CollectedSeries, readings: Readings, *, listed: reading_pb2.Series | None
+    ) -> Compared:
         """Classify ascending readings of one series against the cluster's: already stored, exported or differing.
 
-        `exists` says whether the cluster stores readings under the series' name.
+        listed: the series of that name in the cluster, if there is one.
         """
         is_stored, is_exported, differs = np.zeros((3, readings.size), np.bool_)
         step_ns = 1 if self._is_raw or (readings.times % MILLISECOND_NS).any() else MILLISECOND_NS
@@ -78,8 +80,15 @@ class Comparison:
                 is_exported[rows[self._are_equal(readings.at(rows), shown, indexes)]] = True
         between_count = 0
         examples: dict[int, str] = {}
+        # A query for each of thousands of series would take longer than the import itself.
+        may_overlap = (
+            listed is not None
+            and listed.reading_count
+            and listed.first_time_unix_nano < int(readings.times[-1]) + step_ns
+            and listed.last_time_unix_nano >= int(readings.times[0])
+        )
         for stored, indexes, rows in (
-            self._matches(series.key, readings, step_ns, is_raw=True) if exists else ()
+            self._matches(series.key, readings, step_ns, is_raw=True) if may_overlap else ()
         ):
             is_equal = self._are_equal(readings.at(rows), stored, indexes)
             is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[indexes]

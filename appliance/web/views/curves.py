@@ -15,7 +15,7 @@ import math
 import time
 from array import array
 from collections import OrderedDict
-from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -27,6 +27,7 @@ from appliance.devices.descriptions import Descriptions
 from appliance.node.query_pool import SLOTS
 from appliance.node.reads.liveness import stopped_after_ns
 from appliance.node.standby import AnyNode
+from appliance.node.together import all_of
 from appliance.times.nanoseconds import DAY_NS, MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.query.gaps.reporting_intervals import SilenceLimits
 from appliance.tsdb.query.many import LONG_READINGS
@@ -230,8 +231,8 @@ class Curves:
                 if len(self._cached) > CURVES_MAX:
                     self._cached.popitem(last=False)
 
-        await _all_of(map(read_means, self._groups([one.name for one in asked])))
-        await _all_of(complete_pending() for _ in range(READS_AT_ONCE))
+        await all_of(map(read_means, self._groups([one.name for one in asked])))
+        await all_of(complete_pending() for _ in range(READS_AT_ONCE))
         return curves
 
     def _groups(self, names: list[Name]) -> list[list[Name]]:
@@ -379,13 +380,6 @@ class Curves:
                     math.nan if value is None else value
                 )
         return report.silence_limits
-
-
-async def _all_of(reads: Iterable[Awaitable[None]]) -> None:
-    """Run the reads at once. An error waits for the others, so that none outlives the request."""
-    for error in await asyncio.gather(*reads, return_exceptions=True):
-        if error is not None:
-            raise error
 
 
 def _rounded(values: Sequence[float]) -> list[float | None]:
