@@ -52,6 +52,7 @@ QUANTITIES: Final = {
     "busy": Quantity("CPU, worst node", "% of a core"),
     "busy-all": Quantity("CPU of all nodes", "% of a core"),
     "cpu-s": Quantity("CPU", "s"),
+    "cpu-job": Quantity("CPU", "ms"),
     "idle-device": Quantity("written to the device, whole machine", "bytes/s"),
     "seconds": Quantity("time", "s"),
     "ms": Quantity("time", "ms"),

@@ -8,6 +8,9 @@ writes  one client by gRPC, MQTT and line protocol, with and without pauses; bul
 flushes gRPC on this disk, and with flushes of 3 to 10 ms: one client, also beside a sensor; 64 clients
 sensors the wear by 20 and by 100 sensors that each write once a second, on both kinds of disk
 delays  from a write to a watcher on each node, and through a broker that a follower serves
+imports CPU of `import` for a small table, without and with roll-ups
+lists   CPU for a list of 10,000 keys
+mqtt    CPU for MQTT messages with few and with many values
 start   CPU until a restarted follower tells systemd that it is ready
 kill, freeze, cut
         the time without writes after that fault of the leader
@@ -37,7 +40,7 @@ from benchmarks.harness.checkouts import add_source_option, programs_of
 from benchmarks.harness.client import PROGRAM
 from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures
 from benchmarks.harness.installed import enter_own_network
-from benchmarks.loads import broker, failing, keeping, reading, writing
+from benchmarks.loads import broker, everyday_jobs, failing, keeping, reading, writing
 from benchmarks.loads.house import Step, take_steps, usual_house
 from benchmarks.loads.writing import Way, WriteLoad
 from benchmarks.reports import markdown
@@ -178,6 +181,32 @@ class Run(Struct, frozen=True):
             for _, serving in in_turns(brokers, self.scale.rounds):
                 broker.measure_lone_messages(self.figures, serving, count=EVENTS)
 
+    def imports(self) -> None:
+        title = f"`import` of {everyday_jobs.ROWS:,} rows"
+        with self.versions() as versions:
+            measure = partial(everyday_jobs.measure_import, self.figures, folder=self.folder)
+            for number, version in in_turns(versions, self.scale.rounds):
+                measure(version, sensor=f"plain{number}", title=title)
+            for version in versions:
+                version.cluster.command("policy", "set", "*", "--rollup", "1h")
+            for number, version in in_turns(versions, self.scale.rounds):
+                measure(version, sensor=f"rolled{number}", title=f"{title} with roll-ups")
+
+    def lists(self) -> None:
+        with self.versions() as versions, self.etcd() as etcd, ExitStack() as stack:
+            systems: list[System] = [*versions, etcd]
+            lists = [(system, stack.enter_context(everyday_jobs.stored_keys(system))) for system in systems]
+            for _, (system, list_keys) in in_turns(lists, 2 * self.scale.rounds):
+                everyday_jobs.measure_list(self.figures, system, list_keys)
+
+    def mqtt(self) -> None:
+        with self.versions() as versions:
+            brokers = [broker.serving_broker(version.cluster, version.name) for version in versions]
+            for shape in everyday_jobs.PAYLOADS:
+                for number, serving in in_turns(brokers, 1 + self.scale.rounds):
+                    # The first round creates the series.
+                    everyday_jobs.measure_messages(self.figures if number else Figures(), serving, shape)
+
     def start(self) -> None:
         with self.versions() as versions:
             for _, version in in_turns(versions, self.scale.rounds):
@@ -230,6 +259,9 @@ PARTS: Final[dict[str, Callable[[Run], None]]] = {
     "flushes": Run.flushes,
     "sensors": Run.sensors,
     "delays": Run.delays,
+    "imports": Run.imports,
+    "lists": Run.lists,
+    "mqtt": Run.mqtt,
     "start": Run.start,
     **{fault: partial(Run.fail, fault=fault) for fault in failing.FAULTS},
 }
