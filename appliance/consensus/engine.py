@@ -451,7 +451,7 @@ class Engine:
 
     @property
     def has_majority(self) -> bool:
-        """Whether this node leads, and a majority's confirmation has arrived within an election timeout. Any thread."""
+        """Whether this node leads, and was confirmed within a round trip and an election timeout. Any thread."""
         until_ns = self._reads.majority_until_ns
         return self.is_leader and until_ns is not None and self._replica.now_ns() <= until_ns
 

@@ -28,6 +28,8 @@ class _Read(Struct):
 class _Round(Struct, frozen=True):
     number: int
     begun_ns: int
+    known_delay_ns: int
+    """How long the last confirmation before this round had taken."""
 
 
 class Reads:
@@ -52,6 +54,7 @@ class Reads:
         self._is_round_due = False
         self._begun_ns = 0
         self._confirmed = 0
+        self._delay_ns = 0
         self.confirmed_ns: int | None = None
         """The start of the last round that a majority has echoed. It may be long past when `on_confirmed` is called.
 
@@ -61,8 +64,8 @@ class Reads:
         self.majority_until_ns: int | None = None
         """The time until which this leader takes it that it has a majority, unless it is confirmed again.
 
-        That is an election timeout from the echo's arrival, so that a long round trip does not use it up. An echo that
-        was held up for long proves nothing about the present. Reads do not rely on this time.
+        That is a round trip and an election timeout after `confirmed_ns`. A delay counts as the round trip only if an
+        earlier round has had it too, unlike that of a freeze or a stalled link. Reads do not rely on this time.
         """
 
         self.regained_ns = 0
@@ -141,7 +144,7 @@ class Reads:
         if self._round > self.begun:
             self.begun = self._round
             self._begun_ns = self._replica.now_ns()
-            self._unconfirmed.append(_Round(self.begun, self._begun_ns))
+            self._unconfirmed.append(_Round(self.begun, self._begun_ns, self._delay_ns))
 
     def confirmed_ms_ago(self) -> int | None:
         """Return the milliseconds since a majority last confirmed this leader in its term, or None if none has."""
@@ -182,10 +185,11 @@ class Reads:
         if before_ns is None or self.confirmed_ns - before_ns > self._replica.options.election_timeout_min_ns:
             self.regained_ns = self.confirmed_ns
         self._confirmed_term = self._term
-        delay_ns = self._replica.now_ns() - self.confirmed_ns
+        self._delay_ns = delay_ns = self._replica.now_ns() - self.confirmed_ns
+        round_trip_ns = min(delay_ns, confirmed.known_delay_ns)
         options = self._replica.options
         self.majority_until_ns = self.confirmed_ns + min(
-            delay_ns + options.election_timeout_min_ns, options.leader_fallback_ns
+            round_trip_ns + options.election_timeout_min_ns, options.leader_fallback_ns
         )
         self._replica.confirmations.note(self._term, self.confirmed_ns, delay_ns=delay_ns)
         self._on_confirmed()

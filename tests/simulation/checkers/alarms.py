@@ -88,7 +88,7 @@ class AlarmChecker(Checker):
             self._outage_ended_ns = confirmed_ns
             self._logged_before_outage = self._logged
         self._majority_ns = max(self._majority_ns, confirmed_ns)
-        # A leader may propose alarm changes for one election timeout after a majority's confirmation has arrived.
+        # A leader may propose alarm changes for a round trip and an election timeout after a majority confirmed it.
         valid_ns = (core.engine._reads.majority_until_ns or 0) - (core.engine.confirmed_ns() or 0)
         if age_ns <= min(valid_ns, core.consensus_options.leader_fallback_ns) + 2 * LOOK_EVERY_NS:
             self._logged = max(self._logged, (core.engine.term, core.log.last_index))
