@@ -108,6 +108,13 @@ def is_tag(leaf: Leaf) -> bool:
     return leaf.is_tag and not _DATE.search(leaf.path)
 
 
+def forecast_texts(texts: list[Leaf], numbers: list[Leaf]) -> Steps[set[str]]:
+    """Return the paths of the texts that a forecast has beyond those of a small message."""
+    if len(texts) <= SMALL_VALUES_MAX or not (yield from _is_forecast(numbers + texts)):
+        return set()
+    return {leaf.path for leaf in texts[SMALL_VALUES_MAX:] if _is_in_table(leaf) and not is_tag(leaf)}
+
+
 def _is_in_table(leaf: Leaf) -> bool:
     """Return whether a leaf lies in a list, or in an object whose keys are times."""
     return bool(leaf.list_length or _DATE.search(leaf.path))

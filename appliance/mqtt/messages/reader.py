@@ -34,6 +34,7 @@ from appliance.mqtt.messages.large_messages import (
     TOO_MANY_VALUES,
     VALUES_MAX,
     MessageNumbers,
+    forecast_texts,
     is_tag,
 )
 from appliance.mqtt.messages.leaves import (
@@ -61,7 +62,7 @@ from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log
 from appliance.names.from_tags import metric_name, sensor_name
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps, finish
 
-TEXTS_MAX: Final = 200
+TEXTS_MAX: Final = VALUES_MAX
 """The most texts that are stored beside the numbers."""
 
 PAYLOAD_BYTES_MAX: Final = 64 << 10
@@ -78,6 +79,9 @@ EVENTS_MAX: Final = 32
 """The most events of a Shelly's message that are searched for relayed Bluetooth sensors."""
 
 _TOO_MANY_TEXTS: Final = f"not stored: the message has more than {TEXTS_MAX} texts"
+_FORECAST_TEXTS: Final = (
+    f"not stored: the message has more than {SMALL_VALUES_MAX} texts, with a forecast or a long list"
+)
 
 _CODE: Final = re.compile(r"0\d++|\d++[eE]\d++", re.ASCII)
 """Text that reads as a number, but is more likely hexadecimal or base64."""
@@ -412,9 +416,12 @@ class MessageReader:
                 yield
         texts: dict[_Place, Value] = {}
         paths: set[str] = set()
+        forecast = yield from forecast_texts(self._texts + self._optional_texts, leaves)
         for leaf in chain(self._texts, self._optional_texts, *self._dated_texts.values()):
             if len(paths) >= TEXTS_MAX and leaf.path not in paths:
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
+            elif leaf.path in forecast:
+                self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _FORECAST_TEXTS)
             elif remark := self._why_no_text(series := leaf.series, leaf):
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
             else:

@@ -61,7 +61,10 @@ def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path
         (
             "a/b",
             "[" + '"x",' * 404 + '"x"]',
-            ["not stored: the message has more than 200 texts: b.399 = x", "not stored: 5 more parts"],
+            [
+                "not stored: the message has more than 200 texts, with a forecast or a long list: b.399 = x",
+                "not stored: 5 more parts",
+            ],
         ),
     ],
 )

@@ -317,6 +317,14 @@ def test_texts_never_cost_the_numbers_of_their_message(count: int, is_json: bool
     assert found.counts.total() == max(0, count - TEXTS_MAX)
 
 
+@pytest.mark.parametrize(("item_count", "stored_count"), [(60, 300), (96, 200)])
+def test_the_texts_of_a_list_of_devices_are_all_stored_unlike_those_of_a_long_list(
+    item_count: int, stored_count: int
+) -> None:
+    message = {"units": [dict.fromkeys("abcde", "idle")] * item_count}
+    assert len(read_message("a/b", json.dumps(message).encode(), NOW_NS).values) == stored_count
+
+
 def test_a_line_that_may_be_a_sentence_is_stored_both_ways() -> None:
     found = read_message("a/b", b"Error code=5", NOW_NS)
     assert found.values == [(("Error", "code"), 5, None), (("a", "b"), "Error code=5", None)]
