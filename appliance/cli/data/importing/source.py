@@ -37,7 +37,7 @@ from appliance.tools.importer.summary import (
     describe_workbook,
 )
 from appliance.tools.importer.table.number_times import WALL_UNITS
-from appliance.tools.importer.table.options import PLAIN_FORM, ImportOptions
+from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table
 from appliance.tools.importer.table.zones import UTC_ZONE, Zone
 from appliance.tools.importer.typed_export import TypedForm, read_typed_export, typed_form
@@ -47,7 +47,6 @@ from appliance.tools.lost_corrections import describe_lost
 STANDARD_INPUT: Final = Path("-")
 PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
 
-_EXPORT_HEADERS: Final = (PLAIN_FORM, ("time", "sensor", "metric", "value"))
 
 ImportSource = Path | Database
 
@@ -200,7 +199,7 @@ def _read_file(
         (report.bad, *report.bad_channel_times),
         report.is_doubtful,
         report.zone_doubts,
-        any(plan.layout.sensors or plan.layout.names in _EXPORT_HEADERS for plan in report.plans),
+        any(plan.layout.may_be_export for plan in report.plans),
     )
 
 

@@ -31,7 +31,7 @@ from appliance.tools.importer.table.column_stats import (
 )
 from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
 from appliance.tools.importer.table.layout import Layout, TableForm
-from appliance.tools.importer.table.options import ImportOptions, column_indexes
+from appliance.tools.importer.table.options import EXPORTED_COLUMNS, ImportOptions, column_indexes
 from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
 from appliance.tools.importer.table.unit_columns import UNIT_NAMES, UnitColumn, find_unit_columns
 from appliance.tools.importer.table.written_times import time_shape
@@ -65,9 +65,6 @@ AGGREGATION: Final = "aggregation"
 readings."""
 
 KEY_NAMES: Final = SENSOR_NAMES | METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
-
-EXPORTED_COLUMNS: Final = ("time", "sensor", "metric", "value")
-"""The columns of an export of many series, of `raftberry query`, and of a download from the web port."""
 
 HISTORY_COLUMNS: Final = ("entity_id", "state", "last_changed")
 """The first columns of the history that Home Assistant offers for download."""

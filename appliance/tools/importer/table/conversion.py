@@ -119,6 +119,10 @@ class Converter:
             values = read_values(cells, decimal, takes_switches=self._options.takes_switches)
             if self.plan.columns.gap_number is not None:
                 values.state[values.numbers == self.plan.columns.gap_number] = CellState.GAP
+            if self.plan.layout.may_be_export and not self._options.is_integer and "nan" in cells.cells:
+                # An export spells a stored NaN so. It is a reading, which ends the value before it.
+                is_nan = np.array([cell == "nan" for cell in cells.cells])
+                values.numbers[is_nan], values.state[is_nan] = np.nan, CellState.NUMBER
             where = column_label(column.name)
             if column.holds is Holds.BOTH:
                 mark_texts(cells, values)

@@ -44,7 +44,7 @@ from appliance.tools.importer.table.header_rows import (
 )
 from appliance.tools.importer.table.no_table import no_table
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, is_epoch, read_number_times
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import EXPORTED_COLUMNS, PLAIN_FORM, ImportOptions
 from appliance.tools.importer.table.stated_zone import PLACE, StatedZone, find_stated_zone
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
 from appliance.tools.importer.time_format import in_usual_form
@@ -124,6 +124,11 @@ class Layout(Struct, frozen=True):
 
     unread_rows: tuple[str, ...] = ()
     """Descriptions of those rows above the table that hold readings."""
+
+    @property
+    def may_be_export(self) -> bool:
+        """Whether the table has the columns that `export` writes."""
+        return bool(self.sensors) or self.names in (PLAIN_FORM, EXPORTED_COLUMNS)
 
     def __post_init__(self) -> None:
         if len(self.names) > COLUMNS_MAX:

@@ -9,6 +9,9 @@ from msgspec import Struct
 
 from appliance.tools.importer.table.zones import UTC_ZONE, Zone
 
+EXPORTED_COLUMNS: Final = ("time", "sensor", "metric", "value")
+"""The columns of an export of many series, of `raftberry query`, and of a download from the web port."""
+
 PLAIN_FORM: Final = ("timestamp", "value")
 """The columns that an export of one series has."""
 
