@@ -209,6 +209,7 @@ class OwnTimes:
                 self._raise_floor(series, history, arrival_ns, CLOCK_AGREEMENT_NS)
             elif now_ns is not None:
                 # A reading between the arrival and now may have come while the message waited, and then is later.
+                # Each value looks anew, because another node may merge its holding file at any time.
                 self._raise_floor(series, history, now_ns, LEAD_NS_MAX)
             return (
                 yield from self._without_own(series, history, number, arrival_ns, is_repeated=is_repeated)
