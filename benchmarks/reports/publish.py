@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.harness.figures import Figures, merge
-from benchmarks.reports import charts, goals, markdown
+from benchmarks.reports import charts, failover, goals, markdown
 from benchmarks.reports.shapes import shape_table
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -18,6 +18,8 @@ PAGE: Final = ROOT / "docs" / "start" / "performance.md"
 
 FULL: Final = ROOT / "benchmarks" / "README.md"
 """The page with all figures and their spread."""
+
+README: Final = ROOT / "README.md"
 
 PICTURES: Final = ROOT / "docs" / "pictures"
 
@@ -29,13 +31,23 @@ def publish(paths: Sequence[Path]) -> None:
     """Update pages and charts from the raw files in `paths`, given oldest first."""
     slices = [json.loads(path.read_text("utf-8")) for path in paths]
     figures = merge(Figures.from_json(one["figures"]) for one in slices)
+    failures = markdown.all_failures(figures)
+    if failover.is_alone(figures):
+        if figures.failures:
+            raise SystemExit(f"nothing was published, because this run has failed:\n{failures}")
+        names = ", ".join(markdown.NAMES.get(system, system) for system in figures.systems())
+        figures = failover.with_published(figures, FULL.read_text("utf-8"))
+        table = markdown.summary(figures, failover.ROWS)
+        texts = {"failover": f"{table}\n\nThe figures of {names} are of a later run. {setting(slices)}"}
+    else:
+        texts = parts(slices, figures)
     for path in charts.draw(figures, PICTURES):
         print(path.relative_to(ROOT))
-    texts = parts(slices, figures)
-    for page in (PAGE, FULL):
-        page.write_text(fill(page.read_text("utf-8"), texts), "utf-8")
-    print(texts["goals"])
-    print(markdown.all_failures(figures))
+    for page in (README, PAGE, FULL):
+        text = failover.with_goals(fill(page.read_text("utf-8"), texts), figures)
+        page.write_text(failover.with_sentences(text, figures), "utf-8")
+    print(texts.get("goals") or texts["failover"])
+    print(failures)
 
 
 def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
@@ -126,3 +127,25 @@ def test_charts_are_drawn_of_what_was_measured_and_are_the_same_each_time(tmp_pa
 def test_every_picture_of_the_page_is_a_chart_and_every_chart_is_shown() -> None:
     shown = re.findall(r"pictures/performance-(\w+)\.svg", publish.FULL.read_text("utf-8") + headline.PICTURE)
     assert sorted(set(shown)) == sorted(chart.name for chart in charts.CHARTS)
+
+
+def test_a_run_of_the_failover_alone_renews_only_what_it_has_measured(tmp_path: Path, monkeypatch) -> None:
+    before = {name: getattr(publish, name).read_text("utf-8") for name in ("README", "PAGE", "FULL")}
+    for name, text in before.items():
+        (tmp_path / name).write_text(text, "utf-8")
+        monkeypatch.setattr(publish, name, tmp_path / name)
+    monkeypatch.setattr(publish, "ROOT", tmp_path)
+    monkeypatch.setattr(publish, "PICTURES", tmp_path)
+    figures = Figures()
+    for load, gap_s in (("gap-kill", 7.1), ("gap-freeze", 7.2), ("gap-cut", 7.3)):
+        figures.note(load, load, "gap", "raftberry", gap_s)
+    (tmp_path / "raw").write_text(json.dumps(slice_of(figures)))
+    publish.publish([tmp_path / "raw"])
+    after = {name: (tmp_path / name).read_text("utf-8") for name in before}
+    assert re.findall(r"7\.[123](?= s\b)", after["README"] + after["PAGE"]) == ["7.1", "7.2", "7.1", "7.3"]
+    rivals = re.search(r"Leader frozen, s \| [^|]*(.*)", before["FULL"])[1]
+    assert f"| Leader frozen, s | 7.2 {rivals}" in after["FULL"]
+    assert re.search(r"frozen \| worst at most 1.5 s \| 7.2 s.*not reached", after["FULL"])
+    lost = set(before["FULL"].splitlines()) - set(after["FULL"].splitlines())
+    assert all(re.search(r"Leader |failover gap|later run|script/benchmark", line) for line in lost)
+    assert [path.name for path in tmp_path.glob("*.svg")] == ["performance-failover.svg"]
