@@ -201,6 +201,22 @@ def test_a_lock_that_one_node_of_three_would_take_along_is_refused(monkeypatch, 
             assert lock.is_held
 
 
+def test_a_lock_is_taken_and_released_at_the_node_to_which_its_wait_has_moved():
+    with (
+        served_cluster(2) as nodes,
+        Client(nodes[1].address, spool=None) as other,
+        ThreadPoolExecutor() as pool,
+    ):
+        nodes[0].answers["Watch"] = NoLeader("cut off")
+        with Client([node.address for node in nodes], spool=None) as client:
+            with other.lock("lock", ttl_s=HOUR_S):
+                waiter = pool.submit(client.lock, "lock", ttl_s=HOUR_S)
+                wait_for("the waiter's watch", lambda: "Watch" in nodes[1].calls)
+                nodes[0].calls.clear()
+            waiter.result().release()
+        assert nodes[0].calls == []
+
+
 def test_a_lock_learns_of_a_node_that_joins_later(monkeypatch):
     monkeypatch.setattr(discovery, "LOCK_POLL_S", 0.05)
     with served_cluster(2) as nodes, Client(nodes[0].address, spool=None) as client:

@@ -366,6 +366,14 @@ class Connection:
         else:
             self._rounds.prefer(endpoint)
 
+    def prefer_as(self, other: Connection) -> None:
+        """Begin at the node at which a clone has arrived, and not at one that it has just left."""
+        if self.members:
+            self._rounds.learn(self.members.endpoints)
+        step = other._rounds.preferred
+        if step and step.endpoint in (*self.endpoints, *self._rounds.learned):
+            self._rounds.prefer(*step)
+
     def note_success(self, address: str) -> None:
         """End a round whose call this address has served."""
         self.prefer(address)

@@ -143,6 +143,7 @@ class Lock:
         if _now_s() >= expires_s:
             return
         with self._changing.clone() as connection:
+            connection.prefer_as(self._changing)
             try:
                 self._transact(connection, self.revision, deletes=[self.key])
             except errors.ConditionFailed:
@@ -157,6 +158,7 @@ class Lock:
         while feed.fetch():
             latest = feed.ready[-1][0] if feed.ready else None
             feed.ready.clear()
+            self._changing.prefer_as(self._watching)
             if latest is None or latest.value is None:
                 if self._take(0):
                     return

@@ -72,7 +72,7 @@ class Rounds:
         self._skips_silent = skips_silent
         self._connect = connect
         self._timeout_s = timeout_s
-        self._preferred: _Step | None = None
+        self.preferred: _Step | None = None
         self._addresses: dict[str, list[str]] = {}
         """The result of each endpoint's last lookup."""
 
@@ -87,8 +87,8 @@ class Rounds:
     def learn(self, names: Sequence[str]) -> None:
         """Replace the learned endpoints."""
         self.learned = tuple(name for name in names if name not in self.endpoints)
-        if self._preferred and self._preferred.endpoint not in (*self.endpoints, *self.learned):
-            self._preferred = None
+        if self.preferred and self.preferred.endpoint not in (*self.endpoints, *self.learned):
+            self.preferred = None
 
     def connecting(self) -> list[str]:
         """Return the addresses whose attempts are unfinished."""
@@ -101,11 +101,11 @@ class Rounds:
         """Go on here, and begin the next rounds here. An address is not looked up again until it fails."""
         if endpoint not in self.learned:
             self.endpoints.rotate(-self.endpoints.index(endpoint))
-        self._preferred = _Step(endpoint, address) if address else None
+        self.preferred = _Step(endpoint, address) if address else None
 
     def pass_over(self) -> None:
         """Begin the next rounds after the preferred endpoint, and at its next address when it is its turn again."""
-        self._preferred = None
+        self.preferred = None
         self._turns[self.endpoints[0]] += 1
         self.endpoints.rotate(-1)
 
@@ -129,9 +129,9 @@ class Rounds:
         seen: set[str] = set()
         failed: list[_Step] = []
         while (steps or running or learned) and not self._aborted.done():
-            if self._preferred and self._preferred != preferred:
+            if self.preferred and self.preferred != preferred:
                 # This may change within a round, when a watchdog has found a node that answers.
-                preferred = self._preferred
+                preferred = self.preferred
                 steps.appendleft(preferred)
             head_start_s = self._head_start_left_s(running, HEAD_START_S)
             if task := next((task for task in running if self._is_over(task)), None):

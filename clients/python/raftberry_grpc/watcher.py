@@ -51,7 +51,9 @@ def watch_log(
                     connection, address, connection.stream_at(address, method, request), haste
                 )
                 for entry in _entries(responses, request):
-                    was_served = True
+                    if not was_served:
+                        was_served = True
+                        connection.prefer(address)
                     if entry or tells_progress:
                         yield entry
                 raise failures.Unfinished(f"{refusals.endpoint}: the watch ended")
