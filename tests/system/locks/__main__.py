@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc
+from raftberry_grpc.endpoints import LOCAL_SOCKET, UNIX_PREFIX
 from tests.process.support.nodes import THIS_TREE, Node, wait_for
 from tests.system.cluster.fleet import Fleet
 from tests.system.cluster.network import NamespaceNetwork
@@ -30,6 +31,11 @@ INSIDE: Final = "LOCKS_INSIDE"
 NODES: Final = ("n1", "n2", "n3")
 HOLDERS: Final = ("h1", "h2", "h3")
 TTL_S: Final = 5
+
+SOCKET: Final = "the default socket"
+ONE_ADDRESS: Final = "one address"
+ALL_ADDRESSES: Final = "all addresses"
+"""The ways in which a command is given its nodes."""
 
 
 class Event(NamedTuple):
@@ -43,6 +49,7 @@ class Contest:
     def __init__(self, fleet: Fleet, folder: Path) -> None:
         self._fleet, self._folder = fleet, folder
         self._commands: dict[str, subprocess.Popen[bytes]] = {}
+        self._way, self._home = ALL_ADDRESSES, fleet.nodes[0]
         self._frozen: set[int] = set()
         """The revisions of holders that were frozen. Only those may still exist when their successor starts."""
 
@@ -62,9 +69,18 @@ class Contest:
             "cut off": lambda node: network.link_down(node.name),
         }
         for what, begin in of_nodes.items():
-            # One of them is the holder's node, and at least one leads.
-            for node in (self._fleet.leader(), *self._fleet.followers()):
-                self._outlast(f"a node is {what}", partial(begin, node))
+            for way in (SOCKET, ONE_ADDRESS, ALL_ADDRESSES):
+                self._begin_at(way, leader := self._fleet.leader())
+                self._outlast(f"{way}: its node, the leader, is {what}", partial(begin, leader))
+            self._begin_at(SOCKET, self._fleet.followers()[0])
+            self._outlast(f"{SOCKET}: the leader is {what}", partial(begin, self._fleet.leader()))
+            self._begin_at(SOCKET, follower := self._fleet.followers()[0])
+            self._outlast(f"{SOCKET}: its node, a follower, is {what}", partial(begin, follower))
+            self._begin_at(SOCKET, leader := self._fleet.leader())
+            self._replace(
+                f"{SOCKET}: the program ends as its node is {what}", partial(self._end_with, begin, leader)
+            )
+        self._begin_at(ALL_ADDRESSES, self._fleet.leader())
         self._replace("the program ends", lambda name: self._commands[name].send_signal(signal.SIGUSR1))
         self._replace("the command is killed", lambda name: self._commands[name].kill())
         self._replace("the holder is cut off", network.link_down)
@@ -92,6 +108,28 @@ class Contest:
         assert put_count >= len(starts), "the watch lacks puts"
         print(f"{len(starts)} holders, {put_count} puts stored, {len(self._events('fenced'))} fenced")
 
+    def _begin_at(self, way: str, home: Node) -> None:
+        """End all commands. The next ones, the waiters too, begin at this node."""
+        if self._commands:
+            holder = self._name_of(self._settle())
+            for name in sorted(self._commands, key=holder.__eq__):
+                self._commands[name].send_signal(signal.SIGUSR1 if name == holder else signal.SIGTERM)
+                self._commands[name].wait()
+        self._way, self._home = way, home
+        # The sandbox has a /run of its own.
+        LOCAL_SOCKET.parent.mkdir(exist_ok=True)
+        LOCAL_SOCKET.unlink(missing_ok=True)
+        LOCAL_SOCKET.symlink_to(home.socket.removeprefix(UNIX_PREFIX))
+
+    def _name_of(self, holder: Event) -> str:
+        pids = {process.pid for process in psutil.Process(holder.pid).parents()}
+        (name,) = (name for name, command in self._commands.items() if command.pid in pids)
+        return name
+
+    def _end_with(self, begin: Callable[[Node], None], node: Node, name: str) -> None:
+        begin(node)
+        self._commands[name].send_signal(signal.SIGUSR1)
+
     def _outlast(self, fault: str, begin: Callable[[], None]) -> None:
         holder = self._settle()
         begin()
@@ -105,8 +143,7 @@ class Contest:
         self, fault: str, begin: Callable[[str], None], end: Callable[[str, Event], None] = lambda *_: None
     ) -> None:
         holder = self._settle()
-        pids = {process.pid for process in psutil.Process(holder.pid).parents()}
-        (name,) = (name for name, command in self._commands.items() if command.pid in pids)
+        name = self._name_of(holder)
         begin(name)
         wait_for(f"a successor after {fault}", lambda: self._events("start")[-1] != holder)
         self._note_gap(fault, holder)
@@ -132,11 +169,11 @@ class Contest:
         return wait_for("a holder", working_holder)
 
     def _start(self, name: str) -> None:
-        at, endpoints = HOLDERS.index(name), self._fleet.endpoints
-        environment = THIS_TREE.environment | {
-            "RAFTBERRY_ENDPOINTS": ",".join(endpoints[at:] + endpoints[:at])
-        }
-        program = (sys.executable, str(Path(__file__).with_name("program.py")), str(self._folder))
+        nodes = ",".join(node.client_address for node in (self._home, *self._fleet.others(self._home)))
+        given = {SOCKET: "", ONE_ADDRESS: self._home.client_address, ALL_ADDRESSES: nodes}[self._way]
+        environment = THIS_TREE.environment | {"RAFTBERRY_ENDPOINTS": given}
+        script = str(Path(__file__).with_name("program.py"))
+        program = ("env", f"RAFTBERRY_ENDPOINTS={nodes}", sys.executable, script, str(self._folder))
         words = (*THIS_TREE.command, "kv", "lock", "lock", "--ttl", f"{TTL_S}s", "--", *program)
         with (self._folder / f"{name}.out").open("w") as output:
             self._commands[name] = subprocess.Popen(
@@ -221,7 +258,7 @@ def main() -> int:
             contest.judge()
     print(f"seconds without a holder, with a time to live of {TTL_S} s:")
     for fault, gaps_s in contest.gaps_s.items():
-        print(f"  {fault:<45} {min(gaps_s):5.2f} to {max(gaps_s):5.2f}")
+        print(f"  {fault:<65} {min(gaps_s):5.2f} to {max(gaps_s):5.2f}")
     assert not contest.failures, "\n".join(contest.failures)
     shutil.rmtree(folder)
     return 0
