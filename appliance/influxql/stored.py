@@ -237,8 +237,11 @@ class StoredInput:
         """Yield the readings that pass a condition on their own values."""
         skips = self._failing.get(field)
         for piece in self._workspace.scan.pruned_readings(*span, skips, among=among, skips_nan=True):
-            columns: dict[Hashable, Values] = {field: _typed(piece.values, field.type)}
-            yield piece.where(passing(condition, columns, len(piece.times), self._workspace))
+            passes = [
+                passing(condition, {field: _typed(values, field.type)}, len(values), self._workspace)
+                for values in np.split(piece.values, range(BATCH_READINGS, len(piece.values), BATCH_READINGS))
+            ]
+            yield piece.where(np.concatenate(passes))
 
     def lost_to_readings(
         self, fields: Collection[Name], span: Span, groups: Groups, windows: Windows
