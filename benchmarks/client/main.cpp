@@ -16,7 +16,7 @@ int main(int count, char** texts) {
       bench::serve_echo(loop, options.setting.endpoints.at(0));
       return 0;
     }
-    if (options.setting.metrics) bench::begin_now();
+    if (options.setting.metrics) bench::begin_now(options.every_ms);
     bench::run(loop, options);
     return 0;
   } catch (const std::exception& error) {

@@ -125,7 +125,7 @@ class Raftberry : public System {
     }
     if (setting_.metrics) {
       // As long as the SDK's id, and new at each start.
-      const auto producer = "python-" + std::to_string(first_time_ns / 1'000'000 * 1'000 + client);
+      const auto producer = "python-" + std::to_string(first_time_ns / 10'000'000 * 10'000 + client);
       request.bytes(2, producer).varint(3, ++sequences_[client]);
     }
     return request.take();

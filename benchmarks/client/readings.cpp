@@ -43,9 +43,9 @@ const std::string& metric_name(std::uint64_t place) {
   return names.at(place);
 }
 
-void begin_now() {
+void begin_now(std::int64_t every_ms) {
   first_time_ns = std::chrono::nanoseconds(std::chrono::system_clock::now().time_since_epoch()).count();
-  step_ns = 1'000'000;
+  step_ns = (every_ms ? every_ms : 1) * 1'000'000;
 }
 
 void Expectation::see(std::int64_t time_ns, double value) {

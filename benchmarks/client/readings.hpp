@@ -12,8 +12,9 @@ namespace bench {
 inline std::int64_t first_time_ns = 1'750'000'000'000'000'000;
 inline std::int64_t step_ns = 1'000'000'000;
 
-// Dates the readings as a live sensor does: from now on, a millisecond apart, which no writer that waits overtakes.
-void begin_now();
+// Dates the readings as a live sensor does: from now on, its period apart. Without a period they are a millisecond
+// apart, which no writer that waits overtakes.
+void begin_now(std::int64_t every_ms);
 
 inline std::int64_t time_of(std::uint64_t number) { return first_time_ns + static_cast<std::int64_t>(number) * step_ns; }
 

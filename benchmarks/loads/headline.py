@@ -3,8 +3,9 @@
     script/benchmark headline --against COMMIT [--rounds N] [--source]  measure, in about ten minutes
     script/benchmark headline --publish                                 put the last run into the pages
 
-Sensors and single readings are measured on this disk, and with flushes of 3 to 10 ms. Bulk and the usual house show
-that a gain for sensors has cost nothing elsewhere. The clusters run at once, and take short turns.
+Sensors write in loops, by calls as the SDK does and by streams, and once a second. They and single readings are
+measured on this disk, and with flushes of 3 to 10 ms. Bulk and the usual house show that a gain for sensors has cost
+nothing elsewhere. The clusters run at once, and take short turns.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import resource
 import sys
 import tempfile
 import time
@@ -20,6 +22,7 @@ from typing import Final
 
 from benchmarks.harness import machine, packages
 from benchmarks.harness.checkouts import add_source_option, programs_of
+from benchmarks.harness.figures import FAST_DISK, SLOW_DISK
 from benchmarks.harness.installed import enter_own_network
 from benchmarks.loads import versions, writing
 from benchmarks.reports import headline, markdown
@@ -29,23 +32,37 @@ from tests.process.support.nodes import ROOT
 RAW: Final = ROOT / "build" / "benchmarks" / "headline.json"
 
 HOUSE_ROUND_S: Final = 12
-MESSAGES_S: Final = 3
+MESSAGES_S: Final = 2
 """Long enough for each of 1,000 sensors to send several messages to the slowest system."""
+
+FLEET_S: Final = 6
+
+SENSOR_LOADS: Final = {
+    FAST_DISK: (*writing.MESSAGES, writing.STREAMED_MESSAGES, writing.PACED_MESSAGES),
+    SLOW_DISK: (*writing.MESSAGES, writing.STREAMED_MESSAGES),
+}
+BARE_LOADS: Final = {FAST_DISK: (writing.UNARY[0], writing.BULK[0]), SLOW_DISK: (writing.UNARY[0],)}
+ONCE_LOADS: Final = {FAST_DISK: (), SLOW_DISK: (writing.FLEET,)}
+"""These have one round, because their sensors take long to connect."""
 
 
 def measure_writes(run: versions.Run, disk: str) -> None:
     prefix, rounds = versions.DISKS[disk], run.scale.rounds
     with run.versions(prefix=prefix) as ours, run.etcd(prefix=prefix) as etcd:
         systems: list[System] = [*ours, etcd]
-        # Each round has the same sensors, as a cluster has from day to day.
-        for load in versions.on_disk(disk, writing.MESSAGES):
-            for _, system in versions.in_turns(systems, rounds):
-                writing.measure(
-                    run.figures, system, run.folder, load, ("--seconds", MESSAGES_S), first_series=0
-                )
-        # Bulk comes last, because the systems go on to store it during the others' turns.
-        loads = [*writing.UNARY[:2], *(() if prefix else writing.BULK[:1])]
-        run.write(systems, versions.on_disk(disk, loads), versions.WRITE_S, rounds, first_place=1)
+        measure_sensors(run, systems, versions.on_disk(disk, SENSOR_LOADS[disk]), MESSAGES_S, rounds)
+        # Bulk and the fleet come last, because the systems go on to store them during the others' turns.
+        run.write(systems, versions.on_disk(disk, BARE_LOADS[disk]), versions.WRITE_S, rounds, first_place=3)
+        measure_sensors(run, systems, versions.on_disk(disk, ONCE_LOADS[disk]), FLEET_S, 1)
+
+
+def measure_sensors(
+    run: versions.Run, systems: list[System], loads: list[writing.WriteLoad], seconds: float, rounds: int
+) -> None:
+    """Measure each load with the same sensors in each round, as a cluster has them from day to day."""
+    for load in loads:
+        for _, system in versions.in_turns(systems, rounds):
+            writing.measure(run.figures, system, run.folder, load, ("--seconds", seconds), first_series=0)
 
 
 def measure(run: versions.Run) -> None:
@@ -63,7 +80,7 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--against", metavar="COMMIT", help="a commit, or the path of a checkout")
-    parser.add_argument("--rounds", type=int, default=5, help="each takes under two minutes (default: 5)")
+    parser.add_argument("--rounds", type=int, default=5, help="each takes about two minutes (default: 5)")
     parser.add_argument(
         "--publish", action="store_true", help="no measuring: tables and chart of the last run"
     )
@@ -85,6 +102,9 @@ def main() -> int:
         "versions": {"etcd": packages.version("etcd")},
     }
     enter_own_network()
+    # The load client and the systems inherit the limit, and need a file for each sensor.
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     begun_s = time.monotonic()
     with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
         scale = versions.Scale(options.rounds, faults=0, house_s=options.rounds * HOUSE_ROUND_S)

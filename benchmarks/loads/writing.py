@@ -66,18 +66,30 @@ UNARY: Final = (
     *(WriteLoad(f"unary-{clients}", f"unary, {clients:,} clients", clients) for clients in (64, 1000)),
 )
 MESSAGE_VALUES: Final = 5
-MESSAGES: Final = tuple(
-    WriteLoad(
-        f"messages-{clients}",
-        f"{clients:,} sensors with the SDK's message",
-        clients,
+
+
+def sensors(kind: str, count: int, how: str, *, is_stream: bool = False, every_ms: int = 0) -> WriteLoad:
+    """Return the load of sensors that each send the SDK's message."""
+    return WriteLoad(
+        f"{kind}-{count}",
+        f"{count:,} sensors {how}",
+        count,
         batch=MESSAGE_VALUES,
-        series=clients * MESSAGE_VALUES,
+        series=count * MESSAGE_VALUES,
         series_per_message=MESSAGE_VALUES,
         is_message=True,
+        is_stream=is_stream,
+        every_ms=every_ms,
     )
-    for clients in (300, 1000)
-)
+
+
+MESSAGES: Final = tuple(sensors("messages", count, "with the SDK's message") for count in (300, 1000))
+STREAMED_MESSAGES: Final = sensors("streamed", 300, "with a stream each", is_stream=True)
+PACED_MESSAGES: Final = sensors("paced", 300, "that write once a second", every_ms=1_000)
+FLEET: Final = sensors("paced", 5_400, "that write once a second", every_ms=1_000)
+"""Nine tenths of the connections that three nodes take. A sensor whose answer is late skips a turn, so the rate is the
+number of such sensors that the cluster carries."""
+
 STREAM: Final = (
     *(
         WriteLoad(

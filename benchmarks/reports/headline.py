@@ -19,6 +19,9 @@ SHORT: Final[dict[Key, str]] = {
     (f"messages-1000, {SLOW_DISK}", "writes"): "1,000 sensors, slow flushes: messages per second",
     (f"messages-300, {FAST_DISK}", "writes"): "300 sensors, a PC's disk: messages per second",
     (f"messages-300, {FAST_DISK}", "cpu-write"): "- CPU of all nodes per message, µs",
+    (f"streamed-300, {FAST_DISK}", "writes"): "300 sensors by streams, a PC's disk: messages per second",
+    (f"paced-300, {FAST_DISK}", "cpu-write"): "300 sensors that write once a second: CPU per message, µs",
+    (f"paced-5400, {SLOW_DISK}", "writes"): "Sensors served each second, of 5,400, with slow flushes",
     (f"unary-1, {SLOW_DISK}", "rate"): "One client, slow flushes: single readings per second",
     (f"unary-1, {FAST_DISK}", "rate"): "One client, a PC's disk: single readings per second",
     (f"bulk, {FAST_DISK}", "rate"): "Bulk, a PC's disk: readings per second",
@@ -35,10 +38,26 @@ FULL: Final[dict[Key, str]] = {
         )
     },
     **{
+        (f"streamed-300, {disk}", quantity): title
+        for disk in (SLOW_DISK, FAST_DISK)
+        for quantity, title in (
+            ("writes", f"300 sensors by streams, {disk}: messages per second"),
+            ("cpu-write", "- CPU of all nodes per message, µs"),
+        )
+    },
+    **{
+        (f"paced-{count}, {disk}", quantity): title
+        for count, disk in ((300, FAST_DISK), (5400, SLOW_DISK))
+        for quantity, title in (
+            ("writes", f"{count:,} sensors that write once a second, {disk}: sensors served each second"),
+            ("cpu-write", "- CPU of all nodes per message, µs"),
+            ("p99", "- 99th percentile of the time to the answer, ms"),
+        )
+    },
+    **{
         (f"{load}, {disk}", quantity): title
         for load, name, disks in (
             ("unary-1", "One bare reading, 1 client", (SLOW_DISK, FAST_DISK)),
-            ("unary-64", "One bare reading, 64 clients", (SLOW_DISK, FAST_DISK)),
             ("bulk", "Bulk", (FAST_DISK,)),
         )
         for disk in disks
@@ -73,7 +92,7 @@ def parts(run: Mapping[str, Any], figures: Figures) -> dict[str, str]:
             if key in SHORT
         }
     )
-    rounds = len(next(iter(beside_etcd.values.values()))[OURS])
+    rounds = max(len(values[OURS]) for values in beside_etcd.values.values())
     machine = run["machine"].partition(",")[0]
     method = (
         f"These are medians of {rounds} rounds, with their ranges. Three nodes with TLS share one machine: "

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.figures import Figures
-from benchmarks.loads import versions, writing
+from benchmarks.loads import versions
+from benchmarks.loads.headline import BARE_LOADS, ONCE_LOADS, SENSOR_LOADS
 from benchmarks.reports import charts, headline, markdown, publish
 
 
@@ -76,8 +77,8 @@ def test_the_headline_leads_with_sensors_on_slow_disks_and_names_ranges_and_the_
 
 
 def test_each_row_of_the_headline_is_a_load_that_it_measures() -> None:
-    loads = (*writing.MESSAGES, *writing.UNARY, *writing.BULK)
-    keys = {load.key for disk in versions.DISKS for load in versions.on_disk(disk, loads)}
+    tables = (SENSOR_LOADS, BARE_LOADS, ONCE_LOADS)
+    keys = {load.key for table in tables for disk in table for load in versions.on_disk(disk, table[disk])}
     assert {load for load, _ in headline.SHORT | headline.FULL} <= keys | {"house"}
 
 
