@@ -12,6 +12,7 @@ import pytest
 from appliance.replication.writes.batching import (
     FORWARD_WINDOW_NS,
     ROUNDS_PER_WINDOW,
+    SLOW_WINDOW_NS_MIN,
     WINDOW_NS_MAX,
     WINDOW_NS_MIN,
     Batching,
@@ -26,7 +27,7 @@ ROUND_NS = 9 * MILLISECOND_NS
 PORTS = {"own": lambda sender, _: sender, "shared": lambda *_: 0, "new": lambda _, now_ns: now_ns}
 
 
-def rates(pauses_ms, ports="own", seconds=10):
+def rates(pauses_ms, ports="own", seconds=10, round_ns=ROUND_NS):
     """Return the commits per second, and the writes of the first sender. Each pauses after its answer."""
     random, batching, queue, in_flight, counts = Random(1), Batching(), [], [], Counter()
     pauses = Pauses(lambda: now_ns)
@@ -56,7 +57,7 @@ def rates(pauses_ms, ports="own", seconds=10):
         if (due_ns := batching.due_ns(len(queue))) <= now_ns:
             batching.sent(len(queue), now_ns, is_full=False)
             in_flight, queue = queue, []
-            heappush(events, (now_ns + ROUND_NS, "commit", 0))
+            heappush(events, (now_ns + round_ns, "commit", 0))
         elif kind != "timer":
             heappush(events, (due_ns, "timer", 0))
     return counts["commit"] / seconds, counts[0] / seconds
@@ -74,6 +75,10 @@ def test_a_writer_in_a_loop_keeps_its_rate_beside_sensors(pause_ms, sensors_ms, 
 @pytest.mark.parametrize(("count", "commits_max"), [(20, 18), (100, 23), (300, 23)])
 def test_sensors_that_write_every_second_share_commits(count, commits_max, ports):
     assert rates([1_000] * count, ports, 20)[0] <= commits_max
+
+
+def test_sensors_that_write_every_second_share_commits_on_a_fast_disk_too():
+    assert rates([1_000] * 300, round_ns=MILLISECOND_NS)[0] <= 45
 
 
 @pytest.mark.parametrize("pauses_ms", [[1, 1], [1, 3], [8] * 8, list(range(1, 17)) * 4])
@@ -100,12 +105,18 @@ def test_a_batch_waits_for_nine_tenths_of_the_writers():
 
 @pytest.mark.parametrize(
     ("round_ns", "window_ns"),
-    [(10, WINDOW_NS_MIN), (ROUND_NS, ROUNDS_PER_WINDOW * ROUND_NS), (60 * SECOND_NS, WINDOW_NS_MAX)],
+    [(10, SLOW_WINDOW_NS_MIN), (ROUND_NS, ROUNDS_PER_WINDOW * ROUND_NS), (60 * SECOND_NS, WINDOW_NS_MAX)],
 )
 def test_the_window_counts_from_the_last_commit(round_ns, window_ns):
     batching = after_commit(3, SECOND_NS, round_ns)
     batching.add(SECOND_NS)
     assert batching.due_ns(1) == window_ns
+
+
+def test_quick_writers_on_a_fast_disk_have_the_least_window():
+    batching = after_commit(3, 2 * MILLISECOND_NS, 10)
+    batching.add(2 * MILLISECOND_NS)
+    assert batching.due_ns(1) == WINDOW_NS_MIN
 
 
 def test_one_slow_round_of_many_moves_the_window_a_little():
@@ -131,7 +142,12 @@ def test_batches_are_paced_even_for_a_single_caller():
 
 def test_a_follower_forwards_soon_also_if_it_led_before():
     batching = after_commit(64)
-    assert batching.forward_ns(1, 64, 0) == batching.forward_ns(2, 64, 500) == FORWARD_WINDOW_NS
+    assert [Batching().forward_ns(1, count, 0) for count in (100, 200, 999)] == [
+        4_000_000,
+        8_000_000,
+        8_000_000,
+    ]
+    assert batching.forward_ns(1, 20, 0) == batching.forward_ns(2, 20, 500) == FORWARD_WINDOW_NS
     assert batching.forward_ns(1, 1, 0) == 0, "a caller who is alone never waits"
 
 
