@@ -10,7 +10,7 @@ from appliance.api.access import AUTHORIZATION_KEY
 from appliance.api.calls import Context
 from appliance.api.write.arrivals import host_of
 from appliance.node.standby import AnyNode
-from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, TRANSACT, Token
+from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, TRANSACT, WRITE, Token
 
 _OF_SENSORS: Final = frozenset(
     method.path
@@ -30,9 +30,13 @@ REFUSALS: Final = (
 
 def note_call(node: AnyNode, call: Context) -> None:
     """Record a call that has ended, or is still open."""
+    address = host_of(call.peer())
+    # A sensor's further writes within a second say nothing new.
+    is_plain_write = address and call.method == WRITE.path and call.code() is StatusCode.OK
+    if is_plain_write and node.usage.is_repeated((call.peer(), call.invocation_metadata())):
+        return
     metadata = dict(call.invocation_metadata())
     agent = str(metadata.get("user-agent", ""))
-    address = host_of(call.peer())
     if not address:
         # The local socket asks for no token. A program there learns no members. The owner's commands are no sensors.
         if call.method in _OF_SENSORS and not agent.startswith("raftberry-command/"):

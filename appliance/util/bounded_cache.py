@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
 Key = TypeVar("Key", bound=Hashable)
@@ -15,24 +15,23 @@ class BoundedCache(Generic[Key, Value]):
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
-        self._kept: OrderedDict[Key, tuple[Value, int]] = OrderedDict()
+        self._sizes: OrderedDict[Key, int] = OrderedDict()
+        self._values: dict[Key, Value] = {}
+        self.get: Callable[[Key], Value | None] = self._values.get
+        """Returns a value, or None. It is the dict's own method, because each write of a sensor calls it."""
+
         self.size_bytes = 0
 
     def __len__(self) -> int:
-        return len(self._kept)
-
-    def get(self, key: Key) -> Value | None:
-        kept = self._kept.get(key)
-        return None if kept is None else kept[0]
+        return len(self._values)
 
     def put(self, key: Key, value: Value, size_bytes: int) -> None:
         """Insert or replace a value, and evict the oldest ones above the limit. size_bytes: of key and value."""
-        if (replaced := self._kept.pop(key, None)) is not None:
-            self.size_bytes -= replaced[1]
-        self._kept[key] = value, size_bytes
-        self.size_bytes += size_bytes
+        self.size_bytes += size_bytes - self._sizes.pop(key, 0)
+        self._values[key], self._sizes[key] = value, size_bytes
         while self.size_bytes > self._bytes_max:
-            _, (_, dropped_bytes) = self._kept.popitem(last=False)
+            dropped, dropped_bytes = self._sizes.popitem(last=False)
+            del self._values[dropped]
             self.size_bytes -= dropped_bytes
 
     def put_even_if_oversized(self, key: Key, value: Value, size_bytes: int) -> None:
@@ -44,5 +43,6 @@ class BoundedCache(Generic[Key, Value]):
         self.put(key, value, min(size_bytes, self._bytes_max * 3 // 4))
 
     def clear(self) -> None:
-        self._kept.clear()
+        self._sizes.clear()
+        self._values.clear()
         self.size_bytes = 0

@@ -141,7 +141,7 @@ class TokenCaller:
         """The globs of --write, as a refusal sends them."""
 
         self._access = access
-        self._bucket = Bucket(record.requests_per_second)
+        self._bucket = Bucket(record.requests_per_second) if record.requests_per_second else None
         self._write = _scopes(record.write)
         self._read = _scopes(record.read)
         self._key_write = _glob_matcher(record.key_write)
@@ -156,8 +156,7 @@ class TokenCaller:
 
     def check(self) -> None:
         self._access.check(self.record)
-        wait_ns = self._bucket.take(self._access.clock.monotonic_ns())
-        if wait_ns:
+        if self._bucket and (wait_ns := self._bucket.take(self._access.clock.monotonic_ns())):
             raise RateLimited(
                 f"token {self.name} has used up its rate of {self.record.requests_per_second} requests a second on "
                 "this node: nothing was done; retry later",
@@ -301,7 +300,7 @@ class Access:
                 f"this token is not known here: it was revoked, or is of another cluster; {_HOW}"
             )
         caller = self._callers.get(digest)
-        if caller is None or caller.record != record:
+        if caller is None or (caller.record is not record and caller.record != record):
             # Revoked tokens stay in the cache unless they are used again. Live ones alone never fill it.
             if len(self._callers) >= 2 * TOKENS_MAX:
                 self._callers.clear()
@@ -354,7 +353,8 @@ class Access:
 
     def check(self, record: CreateToken) -> None:
         """Check that the token was not revoked and has not expired since. Raises Unauthenticated."""
-        if (present := self._table().by_hash.get(record.hash)) != record:
+        present = self._table().by_hash.get(record.hash)
+        if present is not record and present != record:
             cause = f"was revoked; {_HOW}" if present is None else "has other rights now: call again"
             raise Unauthenticated(f"token {record.name} {cause}")
         if record.expires_unix_nano and self.clock.wall_ns() >= record.expires_unix_nano:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
 from msgspec import Struct
@@ -63,8 +63,21 @@ class Usage:
         self._members: frozenset[MemberId] = frozenset()
         self._tokens: dict[bytes, _TokenUse] = {}
         self._sensors: OrderedDict[_Sensor, _SensorUse] = OrderedDict()
+        self._recent: set[Hashable] = set()
+        self._recent_s = 0
         self.before_report: set[Callable[[], object]] = set()
         """Functions that note the requests that are still open, such as a watch that began months ago."""
+
+    def is_repeated(self, caller: Hashable) -> bool:
+        """Return whether this was asked for the same caller before, in this second."""
+        second = self._clock.monotonic_ns() // SECOND_NS
+        if second != self._recent_s or len(self._recent) >= SENSORS_MAX:
+            self._recent_s = second
+            self._recent.clear()
+        if caller in self._recent:
+            return True
+        self._recent.add(caller)
+        return False
 
     def note_token(self, authorization: str | None, address: str, agent: str) -> str:
         """Record a request with `Bearer TOKEN`, also a refused one. Return the token's name, or "" if it is unknown."""

@@ -83,12 +83,13 @@ class WriteBudget:
 
     def pace_ns(self) -> int:
         """Return the least time between two commits. It is 0 until half of the budget's reserve is used, then grows."""
-        if not self.budget_bytes:
+        budget_bytes = self._budget_bytes()
+        most = budget_bytes * BURST_NS / DAY_NS
+        if not budget_bytes or 2 * self._saved_bytes >= most:
             return 0
-        most = self.budget_bytes * BURST_NS / DAY_NS
         # 0 with half of the reserve left, 1 (the pace that just keeps the budget) with none, 2 to repay a debt.
-        used = min(max(1 - 2 * self._saved_bytes / most, 0.0), 2.0)
-        return min(int(used * self._commit_bytes * DAY_NS / self.budget_bytes), PACE_MAX_NS)
+        used = min(1 - 2 * self._saved_bytes / most, 2.0)
+        return min(int(used * self._commit_bytes * DAY_NS / budget_bytes), PACE_MAX_NS)
 
     def problem(self) -> str:
         """Return the status text for an exceeded write budget. Empty if the budget is kept, or there is none."""
