@@ -60,7 +60,10 @@ def stored_keys(system: System) -> Iterator[Callable[[], bytes]]:
         # On the wire, etcd's Put and its range from one key to another are both our PutRequest.
         request = PutRequest(key="site/", value=b"site0").SerializeToString()
     else:
-        credentials = ClientCredentials(address.token)
+        assert isinstance(system, Raftberry)
+        credentials = ClientCredentials(
+            system.cluster.leader().token("keys", "--key-write", "*", "--key-read", "*")
+        )
         channel, metadata = (
             credentials.channel(address.host_and_port, CHANNEL_OPTIONS),
             credentials.metadata(),

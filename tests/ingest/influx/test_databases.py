@@ -153,3 +153,13 @@ async def test_a_database_replaces_nothing_of_a_sender_without_a_name(port):
     await forward(port, BY_HAND, {0: 1})
     await write(port, "home", {0: 99})
     assert await port.node.readings("s", "m.w") == {THEN: 1}
+
+
+@pytest.mark.parametrize("value", [1, 2])
+async def test_a_second_database_meets_the_newest_reading_without_a_query(port, monkeypatch, value):
+    await write(port, "roof", {0: 7, 10: 1})
+    with monkeypatch.context() as patched:
+        patched.setattr(port.node, "query", None)
+        await write(port, "balcony", {10: value})
+    assert await read(port, "roof") == {0: 7, 10: 1}
+    assert (await read(port, "balcony"))[10] == value
