@@ -35,8 +35,8 @@ LOOP_WAIT_S: Final = 1.0
 WAIT_PER_SLICE: Final = 3
 """The wait that earns one unit of a slice. Long work then gets a quarter of a busy loop, and writes keep the rest."""
 
-EARNED_NS_MAX: Final = 20_000_000
-"""The most time that the tasks of one iteration earn together. It is small beside the election timeout on any board."""
+EARNED_SLICES_MAX: Final = 10
+"""The most that the tasks of one iteration earn together, in SLICE_NS. It is small beside the election timeout."""
 
 _slice_end_ns: ContextVar[int | None] = ContextVar("slice_end_ns", default=None)
 """The end of the current task's slice. Time that the task spent waiting counts too, which costs one early yield."""
@@ -66,7 +66,7 @@ async def maybe_yield() -> None:
     if own_round is _open_round:
         _open_round = _Round()
     now_ns = system_clock.monotonic_ns()
-    earned_ns = min((now_ns - yielded_ns) // WAIT_PER_SLICE, EARNED_NS_MAX)
+    earned_ns = min((now_ns - yielded_ns) // WAIT_PER_SLICE, EARNED_SLICES_MAX * SLICE_NS)
     _slice_end_ns.set(now_ns + max(earned_ns // own_round.task_count, SLICE_NS))
 
 

@@ -6,9 +6,11 @@ import asyncio
 
 import pytest
 
-from appliance.node.yielding import EARNED_NS_MAX, WAIT_PER_SLICE, maybe_yield, run_steps, yielding
+from appliance.node.yielding import EARNED_SLICES_MAX, WAIT_PER_SLICE, maybe_yield, run_steps, yielding
 from appliance.times.clock import system_clock
 from appliance.times.time_slice import SLICE_NS
+
+EARNED_NS_MAX = EARNED_SLICES_MAX * SLICE_NS
 
 
 class Work:
