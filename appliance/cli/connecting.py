@@ -23,7 +23,13 @@ from appliance.util.addresses import split_address
 from appliance.util.units import Duration
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.credentials import ClientCredentials
-from raftberry_grpc.endpoints import DEFAULT_ENDPOINT, LISTED_ENDPOINT, UNIX_PREFIX, default_endpoint
+from raftberry_grpc.endpoints import (
+    CLIENT_PORT,
+    DEFAULT_ENDPOINT,
+    LISTED_ENDPOINT,
+    UNIX_PREFIX,
+    default_endpoint,
+)
 from raftberry_grpc.failures import Unreachable
 from raftberry_grpc.reasons import NO_PLAINTEXT
 
@@ -61,13 +67,17 @@ _PARAMETERS_BY_FIELD: Final = {
 _FIELD_SUFFIX: Final = re.compile(r"((_time)?_unix_nano|_nano|_ms|_seconds)?(\[.*)?$")
 """The unit and the index of a field. No option has them in its name."""
 
+_BARE_HOST: Final = re.compile(r"(?!\d+$)\w[\w.-]*|\[.+\]")
+"""A host without a port, which the SDK takes from the same variable. A bare number is a port without a host."""
+
 
 class _EndpointList(click.types.StringParamType):
     envvar_list_splitter = ","  # click's default is any space, also one within a path
 
 
 def _parse_endpoints(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    endpoints = tuple(part for value in values for part in LISTED_ENDPOINT.findall(value))
+    listed = (part for value in values for part in LISTED_ENDPOINT.findall(value))
+    endpoints = [f"{part}:{CLIENT_PORT}" if _BARE_HOST.fullmatch(part) else part for part in listed]
     try:
         for endpoint in endpoints:
             if not endpoint.startswith(UNIX_PREFIX):
@@ -199,7 +209,7 @@ def pass_connection(command: Command) -> Command:
         metavar="HOST:PORT",
         envvar="RAFTBERRY_ENDPOINTS",
         callback=_parse_endpoints,
-        help="The node to ask, as HOST:PORT or unix:PATH. Repeat it to name others, which are tried in turn.  "
+        help="The node to ask, as HOST, HOST:PORT or unix:PATH. Repeat it to name others, which are tried in turn.  "
         f"[default: the socket of the local service or of `dev` if you may use it, else {DEFAULT_ENDPOINT}]",
     )(command)
 

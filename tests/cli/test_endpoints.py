@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+from functools import partial
 from itertools import chain, count, repeat
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
+import click
 import grpc
 import pytest
 
@@ -45,6 +47,18 @@ def connections(monkeypatch: pytest.MonkeyPatch) -> Mock:
     recorded = Mock(wraps=connection.Connection)
     monkeypatch.setattr(connecting, "Connection", recorded)
     return recorded
+
+
+def test_a_host_without_a_port_has_the_client_port_as_in_the_sdk() -> None:
+    parse = partial(connecting._parse_endpoints, None, None)
+    assert parse(("pi-1.local,10.0.0.2,[::1]", "pi-1.local:7440")) == (
+        "pi-1.local:7440",
+        "10.0.0.2:7440",
+        "[::1]:7440",
+    )
+    for wrong in ("7440", "::1", "/run/node.sock"):
+        with pytest.raises(click.BadParameter):
+            parse((wrong,))
 
 
 @pytest.mark.parametrize(

@@ -146,7 +146,7 @@ class LockNodes:
         raise failures.NotServed(
             f"the lock {self._key} would be lost with the node {connection.preferred}, as it can use no other one: "
             "nothing was changed; name all nodes as this machine reaches them, as in "
-            "RAFTBERRY_ENDPOINTS=pi-1.local:7440,pi-2.local:7440,pi-3.local:7440 or in `nodes` of a Client, and set "
+            "RAFTBERRY_ENDPOINTS=pi-1.local,pi-2.local,pi-3.local or in `nodes` of a Client, and set "
             "RAFTBERRY_TOKEN if they ask for one"
         )
 
