@@ -60,7 +60,7 @@ def _chunk(begin: int) -> Chunk:
     return Chunk(CODEC_PCODEC, len(times), *packed, times.item(0), times.item(-1))
 
 
-def extend(data: Path, start: int, end: int, *, series_count: int) -> None:
+def extend(data: Path, start: int, end: int, *, series_count: int, with_summaries: bool) -> None:
     """Append `batches` to each series in a data directory. A node has written their first batch, and nothing else."""
     with closing(LmdbStore.open(data)) as store:
         for begins in batched(range(start, end, BATCH_NS), CHECKPOINT_BATCHES // series_count):
@@ -72,7 +72,7 @@ def extend(data: Path, start: int, end: int, *, series_count: int) -> None:
                 columns[READING_COUNT] += len(chunks) * BATCH_READINGS
                 columns[LAST_TIME] = chunks[-1].max_time
                 columns[LAST_BITS] = _batch_of_day(begins[-1] % DAY_NS)[1].view(np.int64)[-1]
-                writer = TailWriter(reader, TsdbOptions())
+                writer = TailWriter(reader, TsdbOptions(), begins_summaries=with_summaries)
                 for column in columns.T:
                     writer.add(stored_series(column.tolist()), chunks).copy_to(column)
                 written = writer.finish()

@@ -80,7 +80,7 @@ def has_summaries(program: Program) -> bool:
 def fill(program: Program, folder: Path, sensors: Sequence[str], start: int, end: int) -> None:
     with running(program, folder) as node:
         write(node, sensors, batches(start, start + BATCH_NS))
-    extend(node.data, start + BATCH_NS, end, series_count=len(sensors))
+    extend(node.data, start + BATCH_NS, end, series_count=len(sensors), with_summaries=has_summaries(program))
 
 
 def by_influxql(node: Node, start: int, end: int, width_ns: int) -> list[float]:

@@ -22,7 +22,7 @@ from benchmarks.fast_sensors.calls import Table, write
 from benchmarks.harness import checkouts, machine, returning
 from benchmarks.harness.cold_cache import Cost, evict, measured
 from benchmarks.harness.history import BATCH_NS, batches, extend
-from benchmarks.loads.long_series import END, HOME_SENSORS, print_table, store_bytes
+from benchmarks.loads.long_series import END, HOME_SENSORS, has_summaries, print_table, store_bytes
 from tests.process.support.client import put
 from tests.process.support.nodes import Command, Node, Program, wait_for
 
@@ -36,7 +36,13 @@ Figures = Iterator[tuple[str, float]]
 def grow(node: Node, start: int, size_bytes: float) -> int:
     """Add readings from `start` on until a stopped node's store has this size. Return the time of the next one."""
     while store_bytes(node) < size_bytes:
-        extend(node.data, start, start + HOUR_NS, series_count=len(HOME_SENSORS))
+        extend(
+            node.data,
+            start,
+            start + HOUR_NS,
+            series_count=len(HOME_SENSORS),
+            with_summaries=has_summaries(node.program),
+        )
         start += HOUR_NS
     return start
 
