@@ -10,6 +10,7 @@ from appliance.model import Verdict
 from appliance.state import small_writes
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
+from appliance.state.producers import ProducerTable
 from appliance.tsdb.series import table
 from appliance.tsdb.series.table import SeriesTable
 from tests.state.alarms.batches import Reading, batch_of, write_batch
@@ -124,3 +125,12 @@ def test_a_merged_number_is_evaluated_by_a_rule_on_text(value):
         home.commit(write_batch(home.state, [Reading("door", "m", NOW + time, earlier)]))
     home.commit(write([NOW + 2], [value], "door"), *(message(home, sensor, 2) for sensor in SENSORS))
     assert [event.sensor for event in home.state.alarms.events.by_id.values()] == ["door"]
+
+
+def test_a_token_takes_the_fast_path_only_while_no_other_has_a_record_of_its_producer():
+    producers = ProducerTable(producers_max=3)
+    for producer_id, token in (("p", "old"), ("p", "new"), ("q", "")):
+        producers.record(producer_id, 1, fingerprint=1, index=1, result=0, token=token)
+    assert not any(producers.record_next(key, 2, 1, 2, 0, b"s") for key in ("p*old", "p*new"))
+    producers.record("r", 1, fingerprint=1, index=1, result=0)
+    assert producers.record_next("p*new", 2, 1, 2, 0, b"s")

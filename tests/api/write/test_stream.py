@@ -8,13 +8,14 @@ import sys
 from collections.abc import Callable
 
 import pytest
+from grpc import StatusCode
 
 from appliance import limits
 from appliance.api.access import calling_as
 from appliance.api.write import conversions
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.stream import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
-from appliance.errors import Fatal, OutcomeUnknown
+from appliance.errors import Fatal, OutcomeUnknown, PermissionDenied
 from appliance.model import Verdict
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
@@ -190,3 +191,33 @@ async def test_a_refused_request_is_freed_without_the_garbage_collector(node: Me
         assert sys.getrefcount(client.raw) - held_before < 5
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize("is_narrowed", [False, True], ids=["revoked", "narrowed"])
+async def test_a_change_of_the_token_refuses_the_next_write_of_a_known_form(
+    node: MemoryNode, is_narrowed: bool
+) -> None:
+    token = command_pb2.CreateToken(name="t", hash=hash_token("t"), write=["*"])
+    await node.commit(command_pb2.Operation(create_token=token))
+    await node.store("s", "m", {1: 1})
+    access, client = Access(lambda: node.state.access, FakeClock(), is_token_required=True), Client()
+    waiting = []
+    client.receive = waiting.append
+    with calling_as(access.authorize("Bearer t")):
+        client.start(node)
+
+    async def code_of_next() -> int:
+        client.responses.clear()
+        waiting.pop()(client.raw)
+        await until(lambda: client.responses)
+        return client.responses[0].status.code
+
+    assert [await code_of_next() for _ in range(3)] == [0, 0, 0]
+    if is_narrowed:
+        token.write[:] = ["other"]
+        await node.commit(command_pb2.Operation(create_token=token))
+        with pytest.raises(PermissionDenied):
+            client.conversions.convert_now(client.raw, access.authorize("Bearer t"))
+    else:
+        await node.commit(command_pb2.Operation(revoke_token={"name": "t"}))
+    assert await code_of_next() == StatusCode.UNAUTHENTICATED.value[0]
