@@ -12,8 +12,6 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-import grpc
-
 from appliance.util.batched import batched
 from benchmarks.harness import machine
 from benchmarks.harness.addresses import TIMEOUT_S, Address
@@ -25,7 +23,7 @@ from raftberry.v1.key_value_pb2 import ListRequest, PutRequest
 from raftberry_grpc.credentials import ClientCredentials
 from tests.limits.broker_client import PUBACK
 from tests.mqtt.broker.codec import client_packets as packets
-from tests.process.support.nodes import CHANNEL_OPTIONS, raftberry
+from tests.process.support.nodes import CHANNEL_OPTIONS, plain_channel, raftberry
 
 ROWS: Final = 1_000
 KEYS: Final = 10_000
@@ -47,15 +45,9 @@ def measure_import(figures: Figures, version: Raftberry, folder: Path, *, sensor
 @contextmanager
 def stored_keys(system: System) -> Iterator[Callable[[], bytes]]:
     """Put KEYS keys. Yield a function that lists them at the leader, and returns the serialised answer."""
-    position = system.leader()
-    address = Address.parse(system.endpoints[position])
+    address = Address.parse(system.endpoints[system.leader()])
     if isinstance(system, Etcd):
-        certificate = (system.folder / f"n{position}/fixtures/client/cert.pem").read_bytes()
-        tls = grpc.ssl_channel_credentials(certificate)
-        channel, metadata = (
-            grpc.secure_channel(address.host_and_port, tls, [("grpc.enable_http_proxy", 0)]),
-            None,
-        )
+        channel, metadata = plain_channel(address.host_and_port), None
         put_path, list_path = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
         # On the wire, etcd's Put and its range from one key to another are both our PutRequest.
         request = PutRequest(key="site/", value=b"site0").SerializeToString()

@@ -9,7 +9,7 @@ flushes gRPC on this disk, and with flushes of 3 to 10 ms: one client, also besi
 sensors the wear by 20 and by 100 sensors that each write once a second, on both kinds of disk
 delays  from a write to a watcher on each node, and through a broker that a follower serves
 imports CPU of `import` for a small table, without and with roll-ups
-lists   CPU for a list of 10,000 keys
+lists   CPU for a list of 10,000 keys; etcd has no TLS here
 mqtt    CPU for MQTT messages with few and with many values
 start   CPU until a restarted follower tells systemd that it is ready
 kill, freeze, cut
@@ -193,7 +193,9 @@ class Run(Struct, frozen=True):
                 measure(version, sensor=f"rolled{number}", title=f"{title} with roll-ups")
 
     def lists(self) -> None:
-        with self.versions() as versions, self.etcd() as etcd, ExitStack() as stack:
+        # Python's gRPC does not offer the curve of the certificates that etcd makes.
+        plain_etcd = running(Etcd(self.folder / "etcd", has_tls=False))
+        with self.versions() as versions, plain_etcd as etcd, ExitStack() as stack:
             systems: list[System] = [*versions, etcd]
             lists = [(system, stack.enter_context(everyday_jobs.stored_keys(system))) for system in systems]
             for _, (system, list_keys) in in_turns(lists, 2 * self.scale.rounds):
