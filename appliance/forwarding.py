@@ -11,11 +11,10 @@ from msgspec.structs import asdict, replace
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.util.plural import counted
 from raftberry.v1 import forward_report_pb2
 
 KEY_PREFIX: Final = "forward/"
-"""A `forward` that runs by hand keeps its position in the key with this prefix and its name, and in those below."""
+"""A `forward` that runs by hand has the key with this prefix and its name, and those below."""
 
 START_SUFFIX: Final = "/auto-from"
 """The record of a position with the time of `auto-forward on --from`. It is deleted once the position includes that."""
@@ -49,6 +48,7 @@ class Cause(Enum):
     NOT_PERMITTED = "the token may not write that series"
     SERIES_LIMIT = "it is at its limit on series"
     BEYOND_RETENTION = "the readings lie beyond its retention"
+    UPGRADE = "forwarding pauses until every member of the cluster is upgraded"
     PROCESS_FAILED = "the forwarding process does not work, and the leader's log says why"
 
 
@@ -107,17 +107,6 @@ class ForwardStatus(Struct, frozen=True):
         )
 
 
-class Undelivered(Struct, frozen=True):
-    """The times from which the readings of the log up to `index` may not have reached a receiver's disk."""
-
-    index: int
-    common_ns: int
-    """The time that holds for every series, or TIME_MAX."""
-
-    series_ns: dict[tuple[str, str], int]
-    """The times of single series, by sensor and metric. The earlier of a series' two times counts."""
-
-
 def failure_text(status: ForwardStatus) -> str:
     """Return the last failure in our own words with its HTTP status, or an empty string if there was none."""
     if not status.cause:
@@ -128,11 +117,3 @@ def failure_text(status: ForwardStatus) -> str:
     if status.status_code:
         text += f" (status {status.status_code})"
     return f"{text}; {SECRET_ADVICE}" if known is Cause.SECRET_REFUSED else text
-
-
-def gap_text(series_count: int) -> str:
-    """Describe a gap in the log after which the receiver may lack readings."""
-    return (
-        f"the receiver may lack readings of {counted(series_count, 'series', 'series', spec=',')} from a time in "
-        "which nothing forwarded them; `--from TIME` sends all that the cluster still has"
-    )

@@ -306,16 +306,22 @@ BACKUP_EVERY_NS_MIN: Final = 600_000_000_000
 BACKUP_FOLDER_BYTES_MAX: Final = KIB
 
 FORWARD_RECEIVERS_MAX: Final = 4
-"""The receivers of `auto-forward`. Each has its own backlog in the memory of the leader's machine."""
+"""The receivers of `auto-forward`. Each has its own marks in the memory of every node."""
 
 FORWARD_SETTING_BYTES_MAX: Final = 48 * KIB
 """The size of one receiver's URL, secret, certificates and options together."""
 
 FORWARD_POSITION_BYTES_MAX: Final = 16 * MIB
-"""The size of one receiver's position with its backlog, which every node keeps in memory."""
+"""The size of the records beside one receiver's marks, which every node keeps in memory."""
 
 FORWARD_OLD_POSITIONS_MAX: Final = 4
 """The positions that are kept of receivers which were switched off or replaced. The oldest goes first."""
+
+FORWARD_COMMAND_POSITIONS_MAX: Final = 16
+"""The positions of `forward`. The one that has not moved for the longest time goes first."""
+
+FORWARD_CONFIRMED_SERIES_MAX: Final = 100_000
+"""The series with waiting readings whose progress one confirmation of a forwarding can store."""
 
 FORWARD_REPORTS_MAX: Final = 64
 """The `forward` commands that can report their failures to one node at a time."""

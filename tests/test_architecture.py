@@ -31,7 +31,7 @@ FLOOR = {
     "node": 7,
     "influxql": 8, "ingest": 8, "peers": 8, "security": 8,
     "api": 9, "mqtt": 9, "tools": 9,
-    "web": 10,
+    "forward": 10, "web": 10,
     "daemon": 11, "cli": 11, "config": 11, "container": 11, "__main__": 11,
 }  # fmt: skip
 
@@ -98,6 +98,7 @@ OUTSIDE = {
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
     "ingest": {"starlette", "numpy"},
     "tools": {"grpc", "numpy", "openpyxl", "raftberry_grpc"},
+    "forward": {"grpc", "raftberry_grpc"},
     "influxql": {"numpy", "re2", "starlette"},
     "host": {"systemd", "psutil", "starlette", "urllib3", "zeroconf"},
     # It only preloads cryptography and numpy.

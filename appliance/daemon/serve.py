@@ -42,7 +42,6 @@ from appliance.daemon.data_files.old_log import trim_old_raise
 from appliance.daemon.data_files.start_check import check_files, is_check_long, scrub_older_data
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.diverged import stand_by_diverged
-from appliance.daemon.forwarding.keeper import ForwardingKeeper
 from appliance.daemon.founding.preparing import check_configuration_read, give_up_if_expendable, take_secret
 from appliance.daemon.founding.waiting import wait_for_cluster
 from appliance.daemon.heap_watch import HeapWatch
@@ -71,6 +70,7 @@ from appliance.errors import (
     RaftberryError,
     WrittenByNewer,
 )
+from appliance.forward.auto.keeper import ForwardingKeeper
 from appliance.host.journald import configure_logging
 from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
@@ -479,7 +479,10 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
             is_any_host_allowed=access.is_required or config.security.insecure,
         ),
         backups.running(),
-        ForwardingKeeper(core, parts.node, f"{UNIX_PREFIX}{config.client.socket}").running(),
+        joined_task(
+            ForwardingKeeper(core, parts.node, f"{UNIX_PREFIX}{config.client.socket}").run(),
+            name="auto-forward",
+        ),
         joined_task(rivals.run(), name="rivals"),
         joined_task(parts.inheritance.run(), name="inheritance"),
         searching(

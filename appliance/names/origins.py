@@ -11,6 +11,9 @@ from typing import Final, NamedTuple
 _ESCAPED_NEWLINE: Final = b"\xff"
 """A newline inside a text, since newlines separate the texts. UTF-8 never has this byte."""
 
+PREFIX_TAG: Final = "raftberry_prefix"
+"""Tells the forwarded lines of a separated database from equal ones of other databases, which would replace them."""
+
 
 class FieldType(IntEnum):
     """The type of a field in line protocol. The numbers are those of raftberry.v1.Origin."""

@@ -22,6 +22,7 @@ from raftberry.v1 import correction_pb2 as correction
 from raftberry.v1 import database_pb2 as database
 from raftberry.v1 import device_change_pb2 as change
 from raftberry.v1 import device_pb2 as device
+from raftberry.v1 import forward_marks_pb2 as marks
 from raftberry.v1 import forward_report_pb2 as forward_report
 from raftberry.v1 import join_pb2 as join
 from raftberry.v1 import key_value_pb2 as key_value
@@ -127,6 +128,9 @@ DELETE = Method(key_value.DeleteRequest, key_value.DeleteResponse, Token.ANY, pa
 TRANSACT = Method(key_value.TransactRequest, key_value.TransactResponse, Token.ANY)
 LIST = Method(key_value.ListRequest, key_value.ListResponse, Token.ANY, page=Page.OWNER)
 WATCH_KEYS = Method(key_value.KeyValueServiceWatchRequest, key_value.KeyValueServiceWatchResponse, Token.ANY)
+ADD_MARKS = Method(marks.AddMarksRequest, marks.AddMarksResponse, Token.ANY)
+LIST_MARKS = Method(marks.ListMarksRequest, marks.ListMarksResponse, Token.ANY)
+CONFIRM_MARKS = Method(marks.ConfirmMarksRequest, marks.ConfirmMarksResponse, Token.ANY)
 REPORT_FORWARD = Method(forward_report.ReportForwardRequest, forward_report.ReportForwardResponse, Token.ANY)
 
 SET_ALARM = Method(alarm.SetAlarmRequest, alarm.SetAlarmResponse, page=Page.OWNER)

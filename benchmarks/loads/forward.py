@@ -1,9 +1,9 @@
 """`raftberry forward`: bytes per reading with TLS, the rate in bulk, memory with 100,000 series, and wear.
 
-    script/benchmark forward [--against b0a9ced1] [--only bytes,bulk,memory,wear]
+    script/benchmark forward [--against ae32dc04] [--only bytes,bulk,memory,wear]
 
-One node of this tree holds the readings. The receiver only counts, so the rate is the sender's. It names no known
-database, which makes `forward` wait for its disk as for VictoriaMetrics'.
+One node of this tree holds the readings. The receiver only counts, so the rate is the sender's. Except in bulk, it
+names no known database, which makes `forward` wait for its disk as for VictoriaMetrics'.
 """
 
 from __future__ import annotations
@@ -67,6 +67,7 @@ class Sink(ThreadingHTTPServer):
             self.socket = context.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if certificate else 'http'}://127.0.0.1:{self.server_port}/write?db=farm"
         self.status = 204
+        self.syncs_first = False
         self.line_count = 0
         self.link_bytes: dict[object, int] = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -89,6 +90,8 @@ class _Handler(BaseHTTPRequestHandler):
         # With these, the answer is as long as InfluxDB's.
         for name in ("Request-Id", "X-Request-Id"):
             self.send_header(name, str(uuid.uuid4()))
+        if self.server.syncs_first:
+            self.send_header("X-Influxdb-Build", "OSS")
         self.send_header("Content-Length", "0")
         self.end_headers()
         info = self.connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
@@ -153,6 +156,8 @@ def forwarding(node: Node, sink: Sink, program: Program, *options: str) -> Comma
 
 def run_once(node: Node, program: Program, count: int) -> Run:
     with Sink() as sink:
+        # A single run would otherwise end with ten seconds of waiting.
+        sink.syncs_first = True
         node_cpu_s, began_s = machine.cpu_of([node.pid]), time.monotonic()
         words = ("forward", sink.url, "--once", "--name", uuid.uuid4().hex, "-e", node.client_address)
         process = subprocess.Popen(

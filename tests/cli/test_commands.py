@@ -151,7 +151,7 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
         *("SetBroker", "SetMqttUsers", "DeleteMqttUser", "SetMqttSource", "DeleteMqttSource"),
         *("DeleteMqttClients", "DeleteRetained", "SetDiscoveryPrefix"),
         *("StartBackups", "StopBackups", "SetBackupReminder", "RecordBackup"),
-        *("StartAutoForward", "StopAutoForward", "ReportForward"),
+        *("StartAutoForward", "StopAutoForward", "ReportForward", "AddMarks", "ConfirmMarks"),
         *("AddIgnoreRule", "DeleteIgnoreRule", "DeleteIgnoredSeries"),
         *("TakeAddress", "TakeMqttSession"),
         *("SetAddress", "DeleteAddress", "SetDescription", "SetDevice", "CreateLogin", "EndLogin"),

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from appliance.node.recovery.backup_file import BackupReader
+from tests.forward.receiver import TAKEN, LineReceiver, line_receiver
 from tests.process.support.client import readings_of, write
 from tests.process.support.nodes import STEADY, Cluster, Command, Node, raftberry, wait_for
 from tests.process.support.writers import wait_more, writing
-from tests.tools.forward.receiver import TAKEN, LineReceiver, line_receiver
 
 
 @pytest.fixture
@@ -114,7 +114,6 @@ def test_it_moves_over_from_forward_takes_a_new_token_and_repeats_only_on_reques
     write(node, "hall", "between", [1.0])
     said = auto_forward(node, *on, token="first")
     assert "Stop that command now" in said
-    assert "it may miss those" in said
     wait_for("the reading between the two", lambda: len(receiver.lines) == 2)
 
     receiver.answer = lambda _: TAKEN if receiver.requests[-1][1] == "Token second" else (401, "not first")
@@ -127,7 +126,6 @@ def test_it_moves_over_from_forward_takes_a_new_token_and_repeats_only_on_reques
     assert "status 401" in auto_forward(node, *on, token="third", status=5)
     said = auto_forward(node, *on, token="second")
     assert "it goes on from its position" in said
-    assert "may miss" not in said
     wait_for(
         "the reading that waited", lambda: len(receiver.lines) == 3 and shown(node)["state"] == "up to date"
     )
@@ -212,8 +210,8 @@ def test_off_leaves_no_part_of_the_url_in_the_state(
 
     write(node, "hall", "temperature", [1.0])
     auto_forward(node, "on", f"{receiver.url}&key=hush", token="hush")
-    wait_for("a stored position", lambda: b"after_index" in settings())
+    wait_for("a stored position", lambda: b"version" in settings())
     assert settings().count(b"hush") == 2
     auto_forward(node, "off")
-    assert b"after_index" in settings()
+    assert b"version" in settings()
     assert b"hush" not in settings()

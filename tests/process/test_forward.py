@@ -5,10 +5,10 @@ from __future__ import annotations
 import signal
 from contextlib import ExitStack
 
+from tests.forward.receiver import LineReceiver, line_receiver
 from tests.process.support.client import readings_of, write
 from tests.process.support.nodes import Cluster, Command, Node, wait_for
 from tests.process.support.writers import wait_more, writing
-from tests.tools.forward.receiver import LineReceiver, line_receiver
 
 
 def test_every_reading_arrives_though_each_part_dies_once(cluster: Cluster) -> None:
@@ -38,19 +38,6 @@ def test_every_reading_arrives_though_each_part_dies_once(cluster: Cluster) -> N
         stored = {time for time, _ in readings_of(cluster.leader().channel, "faults", "timed")}
         wait_for("every reading", lambda: {int(line.rpartition(" ")[2]) for line in receiver.lines} == stored)
         assert len(stored) >= writer.acknowledged
-
-
-def test_a_lasting_run_repeats_what_a_single_run_left_unconfirmed(node: Node) -> None:
-    write(node, "hall", "temperature", [21.5])
-    with ExitStack() as ends:
-        receiver = LineReceiver()
-        ends.callback(receiver.stop)
-        node.command("forward", receiver.url, "--once")
-        lost = set(receiver.lines)
-        assert lost
-        receiver.lines.clear()
-        ends.enter_context(Command("forward", receiver.url, "-e", node.client_address))
-        wait_for("the readings that the receiver lost", lambda: set(receiver.lines) >= lost)
 
 
 def test_a_run_that_is_stopped_stores_its_position_first(node: Node) -> None:

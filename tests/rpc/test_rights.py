@@ -8,7 +8,7 @@ RIGHTS = {
     (Token.NONE, Page.NONE): "GetAuthority Join",
     (Token.ANY, Page.NONE): """
         Write StreamWrite Query Watch Transact GetProducer Get ListEndpoints WatchEvents Set ListDatabases AddOrigins
-        ReportForward
+        ReportForward AddMarks ListMarks ConfirmMarks
     """,
     (Token.ANY, Page.READER): """
         GetLatest ListSeries ListDescriptions ListDevices ListAlarms ListCorrections ListViews ListPrices GetStatus

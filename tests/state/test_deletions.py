@@ -173,6 +173,8 @@ TESTED_ELSEWHERE = {
     "roll_up",
     "turn_alarms",
     "change_handovers",
+    "add_marks",
+    "confirm_marks",
 }
 """The kinds with packed columns or computed fields, or that need those before them. Their own tests restart."""
 

@@ -18,13 +18,14 @@ from typing import Final
 
 import httpx
 
-from appliance.tools.forward.lines import Dialect, LineFormat
+from appliance.forward.lines import Dialect, LineFormat
 from benchmarks.harness import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.processes import Processes
 from benchmarks.systems.victoriametrics import VictoriaMetrics
 from raftberry.v1 import reading_pb2
-from tests.process.support.nodes import ROOT, Cluster, wait_for
+from tests.process.support.nodes import ROOT, Cluster, Node, wait_for
+from tests.process.test_auto_forward import auto_forward
 from tests.system.bad_uplink import check_bad_uplink
 from tests.system.forwarding_as_written import check_as_written
 
@@ -128,6 +129,34 @@ def check_names(http: httpx.Client, cluster: Cluster, influxdb: Influxdb, metric
     wait_for("every name in VictoriaMetrics", lambda: series() == wanted, timeout_s=TIMEOUT_S)
 
 
+def check_raftberry(http: httpx.Client, cluster: Cluster, folder: Path, written: int) -> None:
+    """Let the cluster forward to another one. That dies, and so does the leader, while an old reading is replaced."""
+    with Node("centre", folder / "data") as centre:
+        centre.serve()
+        auto_forward(cluster.leader(), "on", f"http://{centre.web_address}/write?db=bench")
+        wait_for("the first readings", lambda: in_influxdb(http, centre.web_address), timeout_s=TIMEOUT_S)
+        centre.kill()
+        leader = cluster.leader()
+        write(http, f"http://{leader.web_address}", written, LATER)
+        replaced = f"count,sensor=s0 value=7 {START_MS}"
+        http.post(f"http://{leader.web_address}/write?precision=ms", content=replaced).raise_for_status()
+        leader.kill()
+        centre.serve()
+        leader.serve()
+        wanted = expected(written + LATER)
+        wanted["s0"] = wanted["s0"][0], wanted["s0"][1] + 7
+
+        def has_all() -> bool:
+            time.sleep(2)
+            return in_influxdb(http, centre.web_address) == wanted
+
+        wait_for("every reading in Raftberry", has_all, timeout_s=TIMEOUT_S)
+        auto_forward(cluster.leader(), "off")
+        print(
+            f"Raftberry: {written + LATER:,} readings there after it and the leader were killed", flush=True
+        )
+
+
 def main() -> None:
     parts = {"bulk": check_bulk, "uplink": check_bad_uplink}
     if not parts.keys() >= set(sys.argv[1:]):
@@ -173,6 +202,7 @@ def check_bulk(folder: Path) -> None:
                     f"{name}: {rate:,.0f} readings/s; {written:,} readings there after it was killed",
                     flush=True,
                 )
+            check_raftberry(http, cluster, folder / "centre", written)
             check_names(http, cluster, influxdb, victoriametrics)
         finally:
             influxdb.stop()

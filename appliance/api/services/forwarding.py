@@ -1,4 +1,4 @@
-"""raftberry.v1.AutoForwardService and ForwardReportService: the cluster's receivers, and the reports of `forward`.
+"""The services of forwarding: the cluster's receivers, the marks of positions, and the reports of `forward`.
 
 Invariant: only the local socket serves AutoForwardService, because its caller chooses where the nodes connect to and
 send all readings. No response holds a secret, or the path or query of a URL. Loop thread.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import AsyncIterator
 from hashlib import blake2b
 from urllib.parse import urlsplit
 
@@ -16,13 +17,14 @@ from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.services.cluster import AskPeers, peers_wait_s
-from appliance.errors import InvalidArgument
+from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.forwarding import KEY_PREFIX, ForwardStatus, failure_text
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
 from appliance.node.status.forwarding import statuses_in
-from appliance.state.settings.forwarding import StoredReceiver, delete_receiver, set_receiver
-from raftberry.v1 import auto_forward_pb2, forward_report_pb2, reading_pb2
+from appliance.state.forward.listing import IsVisible, add_marks, confirm_marks, list_marks
+from appliance.state.forward.receivers import StoredReceiver, delete_receiver, set_receiver
+from raftberry.v1 import auto_forward_pb2, forward_marks_pb2, forward_report_pb2, reading_pb2
 
 
 class AutoForwardService(Service):
@@ -91,6 +93,56 @@ class AutoForwardService(Service):
         for name in names:
             await self._node.commit(delete_receiver(name), deadline_ns=deadline_ns(context))
         return auto_forward_pb2.StopAutoForwardResponse(names=names, changed=bool(names))
+
+
+class ForwardMarkService(Service):
+    descriptor = forward_marks_pb2.DESCRIPTOR.services_by_name["ForwardMarkService"]
+
+    def __init__(self, node: AnyNode) -> None:
+        self._node = node
+
+    async def AddMarks(
+        self, request: forward_marks_pb2.AddMarksRequest, context: Context
+    ) -> forward_marks_pb2.AddMarksResponse:
+        _check_rights(request.position)
+        await self._node.commit(add_marks(request), deadline_ns=deadline_ns(context))
+        return forward_marks_pb2.AddMarksResponse()
+
+    async def ListMarks(
+        self, request: forward_marks_pb2.ListMarksRequest, context: Context
+    ) -> AsyncIterator[forward_marks_pb2.ListMarksResponse]:
+        is_visible = _check_rights(request.position)
+        await read_barrier(self._node, context)
+        state = self._node.state
+        for response in list_marks(state.marks, request, state.position.index, is_visible):
+            yield response
+            await asyncio.sleep(0)
+
+    async def ConfirmMarks(
+        self, request: forward_marks_pb2.ConfirmMarksRequest, context: Context
+    ) -> forward_marks_pb2.ConfirmMarksResponse:
+        _check_rights(request.position)
+        await read_barrier(self._node, context)
+        operation = confirm_marks(self._node.state.marks, request)
+        size_bytes = operation.ByteSize()
+        await self._node.commit(operation, deadline_ns=deadline_ns(context))
+        return forward_marks_pb2.ConfirmMarksResponse(size_bytes=size_bytes)
+
+
+def _check_rights(position: forward_marks_pb2.ForwardPosition) -> IsVisible | None:
+    """Check that the caller may use a position, and return the test for the series that it may read."""
+    caller = present_caller()
+    if not position.HasField("id"):
+        caller.check_key_write(KEY_PREFIX + validate.name("position.name", position.name))
+    elif caller.label != "local":
+        raise PermissionDenied(
+            "only the local socket serves the positions of auto-forward: nothing was changed"
+        )
+    globs = (
+        validate.pattern("position.sensor", position.sensor),
+        validate.pattern("position.metric", position.metric),
+    )
+    return caller.check_read(*globs)
 
 
 class ForwardReportService(Service):

@@ -19,19 +19,18 @@ from appliance.cli.output import Row, emit
 from appliance.cli.questions import ask_password, ask_secret_url
 from appliance.cli.resets import Options, duration_option, warn_of_resets
 from appliance.errors import ConditionFailed, NotFound
+from appliance.forward.auto.process import run_process
+from appliance.forward.auto.settings import connector_of, settings_of
+from appliance.forward.forwarder import Settings
+from appliance.forward.forwarding import INTERVAL_S
+from appliance.forward.keys import ClusterKeys, find_head, find_name
+from appliance.forward.receiver import try_receiver
+from appliance.forward.source import cluster_id_of
 from appliance.forwarding import Cause
 from appliance.limits import FORWARD_SETTING_BYTES_MAX
 from appliance.rpc.methods import GET_AUTO_FORWARD, START_AUTO_FORWARD, STOP_AUTO_FORWARD
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import Instant, format_local_time
-from appliance.tools.auto_forward.process import run_process
-from appliance.tools.auto_forward.settings import connector_of, settings_of
-from appliance.tools.forward.forwarder import Settings
-from appliance.tools.forward.forwarding import INTERVAL_S
-from appliance.tools.forward.keys import ClusterKeys, find_name
-from appliance.tools.forward.position import has_position
-from appliance.tools.forward.receiver import try_receiver
-from appliance.tools.forward.source import cluster_id_of
 from appliance.util.tls_trust import client_context
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from raftberry.v1 import auto_forward_pb2
@@ -154,17 +153,11 @@ def on(
         options=options,
         start_unix_nano=start_ns,
         destination=settings.destination,
-        adopt_name=next((one for one in adopt_names if has_position(keys, one)), ""),
+        adopt_name=next((one for one in adopt_names if find_head(keys, one)), ""),
     )
     response = connection.call(START_AUTO_FORWARD, request)
     note(f"the cluster forwards to {settings.receiver} as {name}{'' if response.changed else ' (unchanged)'}")
     _note_start(request, response)
-    was_on = not response.has_replaced_other and any(before.name == name for before in earlier.receivers)
-    if (response.had_position or response.has_adopted) and not was_on and start_ns is None:
-        note(
-            "if you have imported or overwritten older readings while nothing forwarded them, it may miss those: "
-            "type this again with --from TIME"
-        )
     for before in earlier.receivers:
         if before.name == name:
             warn_of_resets(

@@ -15,14 +15,14 @@ import click
 from appliance.cli.common import Command, DurationType, note
 from appliance.cli.connecting import pass_connection
 from appliance.cli.time_options import TimeType
+from appliance.forward.connector import guard_secret
+from appliance.forward.forwarder import Forwarder, Settings
+from appliance.forward.forwarding import INTERVAL_S, Options
+from appliance.forward.keys import ClusterKeys
+from appliance.forward.receiver import parse_receiver
+from appliance.forward.source import Selection
+from appliance.forward.status_reports import reporting_status
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.tools.forward.connector import guard_secret
-from appliance.tools.forward.forwarder import Forwarder, Settings
-from appliance.tools.forward.forwarding import INTERVAL_S, Options
-from appliance.tools.forward.keys import ClusterKeys
-from appliance.tools.forward.receiver import parse_receiver
-from appliance.tools.forward.source import Selection
-from appliance.tools.forward.status_reports import reporting_status
 from raftberry_grpc.connection import Connection
 
 

@@ -29,9 +29,9 @@ from appliance.state.alarms.records import without_open_messages
 from appliance.state.alarms.rules import Target
 from appliance.state.broker.records import survives_restore
 from appliance.state.configuration import CONFIGURATION_KEY, encode_record, founding_configuration
+from appliance.state.forward.receivers import StoredReceiver
 from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
-from appliance.state.settings.forwarding import StoredReceiver
 from appliance.state.settings.table import LAST_BACKUP_KEY
 from appliance.storage.batch import LOG_START
 from appliance.storage.directory import DataDirectory, ensure_directory, kept_from_others

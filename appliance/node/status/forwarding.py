@@ -16,7 +16,7 @@ from typing import Any, Final
 from msgspec import convert
 
 from appliance.errors import Overloaded
-from appliance.forwarding import Cause, ForwardStatus, failure_text, gap_text
+from appliance.forwarding import Cause, ForwardStatus, failure_text
 from appliance.limits import FORWARD_REPORTS_MAX
 from appliance.replication.parts import NodeParts
 from appliance.replication.status import Problem
@@ -150,16 +150,13 @@ def _refused_text(who: str, status: ForwardStatus, now_ns: int) -> str:
 
 
 def _lost_text(who: str, status: ForwardStatus, now_ns: int) -> str:
-    facts = []
-    if status.lost_count and now_ns - status.last_lost_unix_nano < LOSS_SHOWN_NS:
-        count = counted(status.lost_count, "reading was", "readings were", spec=",")
-        facts.append(
-            f"{count} dropped or deleted unsent, and will not reach the receiver; the last loss was found at "
-            f"{_time_text(status.last_lost_unix_nano)}"
-        )
-    if status.doubtful_series_count and now_ns - status.last_gap_unix_nano < LOSS_SHOWN_NS:
-        facts.append(gap_text(status.doubtful_series_count))
-    return f"{who}: {'; '.join(facts)}" if facts else ""
+    if not status.lost_count or now_ns - status.last_lost_unix_nano >= LOSS_SHOWN_NS:
+        return ""
+    count = counted(status.lost_count, "reading was", "readings were", spec=",")
+    return (
+        f"{who}: {count} dropped or deleted unsent, and will not reach the receiver; the last loss was found at "
+        f"{_time_text(status.last_lost_unix_nano)}"
+    )
 
 
 def _time_text(time_ns: int) -> str:

@@ -12,10 +12,10 @@ from typing import Final
 from appliance.names.policies import Decision, Policy
 from appliance.names.roll_ups import CalendarWidth, Width, format_width
 from appliance.state.alarms.rules import Rule
+from appliance.state.forward.receivers import StoredReceiver
 from appliance.state.retention.policies import PolicyTable, Retention
 from appliance.state.retention.shorter_keeping import keeps_less
 from appliance.state.retention.watched_windows import watched_widths
-from appliance.state.settings.forwarding import StoredReceiver
 from appliance.times.calendar_windows import ZoneOffsets
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.tsdb.encoding.series_keys import Names

@@ -5,13 +5,14 @@
     b          BrokerSwitches
     c          ClusterInheritance
     d NAMES    the prefix of a separated database. NAMES: its name, a zero byte, and its retention policy
-    f, g, r    the receivers of `auto-forward` (forwarding.py)
+    f, g, r    the receivers of `auto-forward` (../forward/receivers.py)
     h          the heartbeats' id, 8 bytes, big-endian
     i FILTER   MqttIgnoreRule
     k          BackupSchedule
     l          LastBackup
     m          the byte 1: the reminder of backups is off
     n          ServingNode
+    o          the marks of forwarding, which this module does not load (../forward/records.py)
     p          the prefix of discovery topics as text
     s          MqttSource
     u NAME     MqttUser
@@ -48,9 +49,9 @@ from appliance.model import Ownership
 from appliance.names.buckets import Bucket
 from appliance.names.from_tags import sensor_name
 from appliance.state.broker.record_set import RecordSet
+from appliance.state.forward.receivers import FORWARDING_KINDS, ForwardingTable
 from appliance.state.record_format import FORMAT, check_format, copy_of
 from appliance.state.settings.backups import BackupSchedule
-from appliance.state.settings.forwarding import FORWARDING_KINDS, ForwardingTable
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.values import (
     MqttUser,

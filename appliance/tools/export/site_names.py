@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from appliance.names.buckets import prefixed
 from appliance.names.from_tags import series_name
+from appliance.names.origins import PREFIX_TAG
 from appliance.rpc.methods import QUERY
-from appliance.tools.forward.written_lines import PREFIX_TAG
-from appliance.tools.forward.written_origins import list_series
+from appliance.tools.calls.series import list_series
 from raftberry.v1 import reading_pb2
 from raftberry_grpc.connection import Connection
 

@@ -246,6 +246,8 @@ def _append_single(table: SeriesTable, readings: RowReadings, part: slice) -> No
         table.rewrites.note(rows[is_rewrite])
     stats.before_changes(rows)
     stats.head.append(rows, times, bits)
+    if table.written is not None:
+        table.written.add(rows, times)
     table.reading_count += len(rows)
     first, last = rows.item(0), rows.item(-1)
     if last - first == len(rows) - 1 and not np.count_nonzero(rows[1:] <= rows[:-1]):

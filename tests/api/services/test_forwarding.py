@@ -22,7 +22,7 @@ from appliance.rpc.methods import (
     STOP_AUTO_FORWARD,
     WRITE,
 )
-from appliance.state.settings.forwarding import store_progress
+from appliance.state.forward.receivers import store_progress
 from appliance.times.nanoseconds import DAY_NS
 from tests.api.harness import Api, serving
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
@@ -151,8 +151,6 @@ async def test_a_stall_is_a_problem_after_an_hour_and_ends_with_the_call(node: M
         (ForwardStatus(refused_count=1, last_refused_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
         (ForwardStatus(lost_count=1, last_lost_unix_nano=NOW_NS), ["forward_lost"]),
         (ForwardStatus(lost_count=1, last_lost_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
-        (ForwardStatus(doubtful_series_count=1, last_gap_unix_nano=NOW_NS), ["forward_lost"]),
-        (ForwardStatus(doubtful_series_count=1, last_gap_unix_nano=NOW_NS - LOSS_SHOWN_NS), []),
     ],
     ids=[
         "draining",
@@ -164,8 +162,6 @@ async def test_a_stall_is_a_problem_after_an_hour_and_ends_with_the_call(node: M
         "old-lines",
         "lost",
         "old-loss",
-        "gap",
-        "old-gap",
     ],
 )
 async def test_a_report_raises_these_problems(node: MemoryNode, api: Api, status, codes) -> None:

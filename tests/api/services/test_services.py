@@ -323,6 +323,7 @@ async def test_reflection_lists_and_describes_every_service(api: Api, version: s
     assert names == {
         "raftberry.v1.ReadingService",
         "raftberry.v1.KeyValueService",
+        "raftberry.v1.ForwardMarkService",
         "raftberry.v1.ForwardReportService",
         "raftberry.v1.ClusterService",
         "raftberry.v1.DeviceChangeService",

@@ -13,21 +13,23 @@ import pytest
 
 from appliance import errors
 from appliance.alarms.notify import connections
+from appliance.forward import forwarding, pacing, receipts
+from appliance.forward.connector import guard_secret
+from appliance.forward.receiver import Failure, parse_receiver, try_receiver
+from appliance.forward.source import Selection, Source
+from appliance.forward.written_origins import WrittenOrigins
 from appliance.forwarding import Cause
 from appliance.ingest.influx.responses import VERSION
 from appliance.names.origins import FieldType, Origin
-from appliance.tools.forward import pacing, unconfirmed
-from appliance.tools.forward.connector import guard_secret
-from appliance.tools.forward.receiver import Failure, parse_receiver, try_receiver
-from appliance.tools.forward.source import Selection, Source
-from appliance.tools.forward.span_counts import COUNTED_MIN
-from appliance.tools.forward.written_origins import WrittenOrigins
+from appliance.node.access.access import Everyone
+from appliance.state.forward.listing import add_marks
 from raftberry.v1 import reading_pb2
+from raftberry.v1.forward_marks_pb2 import AddMarksRequest, ForwardPosition
 from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
+from tests.forward.receiver import LineReceiver, line_receiver
 from tests.replication.harness import put
-from tests.tools.forward.receiver import LineReceiver, line_receiver
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +41,9 @@ THEN = 1_700_000_000_000_000_000 // HOUR_NS * HOUR_NS
 def receiver(monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
     monkeypatch.setattr(pacing, "PAUSE_S_MIN", 0.01)
     monkeypatch.setattr("appliance.api.watching.PROGRESS_SECONDS", 0.005)
-    monkeypatch.setattr(unconfirmed, "DURABLE_AFTER_S", math.inf)
+    monkeypatch.setattr(receipts, "DURABLE_AFTER_S", 0.0)
+    monkeypatch.setattr(receipts, "PROBE_INTERVAL_S", 0.0)
+    monkeypatch.setattr(forwarding, "STEP_S", 0.05)
     with line_receiver() as found:
         yield found
 
@@ -87,23 +91,12 @@ def test_after_a_long_outage_newer_readings_are_sent_and_new_series_whole(
 
     result = raftberry("forward", receiver.url, "--once")
     assert result.status == 0
-    assert "does not reach back" in result.err
     sent = set(receiver.lines)
     assert sent == {
         *(line("kitchen", "temperature", time) for time in later),
         *(line("kitchen", "humidity", time) for time in old),
         *(line("attic", "temperature", time) for time in old),
     }
-
-
-def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(node, raftberry: Raftberry, receiver):
-    write(node, "kitchen", "temperature", THEN)
-    raftberry("forward", receiver.url, "--once")
-    receiver.lines.clear()
-    node.status["cluster_id"] = "c2"
-    write(node, "kitchen", "temperature", THEN + 1)
-    assert "going on by time" in raftberry("forward", receiver.url, "--once").err
-    assert set(receiver.lines) == {line("kitchen", "temperature", THEN + 1)}
 
 
 @pytest.mark.parametrize("failures", [[0], [502], [504], [503, 503]])
@@ -115,9 +108,12 @@ def test_a_receiver_that_restarts_in_the_first_run_gets_the_whole_history_again(
     for sensor in "abcd":
         write(node, sensor, "temperature", *times)
     statuses = iter([204, 204, *failures])
+    monkeypatch.setattr(receipts, "DURABLE_AFTER_S", math.inf)
 
     def lose_everything_once(lines: list[str]) -> tuple[int, str]:
-        status = next(statuses, 204)
+        if (status := next(statuses, None)) is None:
+            monkeypatch.setattr(receipts, "DURABLE_AFTER_S", 0.0)
+            status = 204
         if status != 204:
             receiver.lines.clear()
         return status, ""
@@ -155,7 +151,7 @@ def test_a_bad_line_that_comes_alone_is_skipped(node, raftberry: Raftberry, rece
     assert f"refuses readings for good: {bad}" in result.err
 
 
-def test_an_import_that_no_process_saw_in_the_log_is_found_by_its_count(node, raftberry: Raftberry, receiver):
+def test_an_import_that_the_log_no_longer_has_is_sent_alone(node, raftberry: Raftberry, receiver):
     times = [THEN + number * HOUR_NS for number in range(100)]
     for sensor in "ab":
         write(node, sensor, "temperature", *times)
@@ -164,8 +160,9 @@ def test_an_import_that_no_process_saw_in_the_log_is_found_by_its_count(node, ra
     write(node, "a", "temperature", THEN + 1, times[-1] + 1)
     write(node, "b", "temperature", times[-1] + 1)
     node.run(node.node.trim_log)
-    assert "sending 1 series again in full" in raftberry("forward", receiver.url, "--once").err
+    raftberry("forward", receiver.url, "--once")
     assert line("a", "temperature", THEN + 1) in receiver.lines
+    assert len(receiver.lines) == 3
     assert sum("sensor=b" in one for one in receiver.lines) == 1
 
 
@@ -219,7 +216,7 @@ def test_a_partial_write_is_reported_and_passed(node, raftberry: Raftberry, rece
     write(node, "kitchen", "temperature", THEN, THEN + HOUR_NS)
     receiver.answer = lambda lines: (status, "partial write: points beyond retention policy dropped=1")
     result = raftberry("forward", receiver.url, "--once")
-    assert (result.status, len(receiver.bodies)) == (0, 1)
+    assert (result.status, sum(map(bool, receiver.bodies))) == (0, 1)
     assert "beyond retention policy" in result.err
 
 
@@ -231,24 +228,6 @@ def test_a_reading_of_the_future_does_not_hide_those_of_a_long_outage(node, raft
     node.run(node.node.trim_log)
     raftberry("forward", receiver.url, "--once")
     assert line("kitchen", "temperature", now_ns) in receiver.lines
-
-
-@pytest.mark.parametrize("count", [10, COUNTED_MIN])
-@pytest.mark.parametrize("is_late", [False, True])
-def test_nan_of_the_future_neither_hides_a_late_reading_nor_repeats_its_series(
-    node, raftberry: Raftberry, receiver, count, is_late
-):
-    times = [THEN + 2 * number for number in range(count)]
-    write(node, "kitchen", "temperature", *times)
-    node.store("kitchen", "temperature", {4 * THEN: math.nan})
-    raftberry("forward", receiver.url, "--once")
-    receiver.lines.clear()
-    missed = times[-1] + (-1 if is_late else 1)
-    write(node, "kitchen", "temperature", missed)
-    node.run(node.node.trim_log)
-    raftberry("forward", receiver.url, "--once")
-    assert line("kitchen", "temperature", missed) in receiver.lines
-    assert len(receiver.lines) == (count + 1 if is_late else 1)
 
 
 def test_a_start_time_does_not_skip_older_readings_that_wait(node, raftberry: Raftberry, receiver):
@@ -280,17 +259,40 @@ def test_the_receiver_is_recognised_by_its_answer(node, raftberry: Raftberry, re
     assert list(receiver.lines) == [line("kitchen", measurement, THEN)]
 
 
-def test_a_receiver_that_restarts_after_the_sender_gets_the_last_readings_again(
+def test_a_single_run_ends_only_when_the_receiver_has_answered_once_more(
     node, raftberry: Raftberry, receiver
 ):
     write(node, "kitchen", "temperature", THEN)
-    raftberry("forward", receiver.url, "--once")
-    receiver.lines.clear()
-    write(node, "kitchen", "temperature", THEN + 1)
-    count = len(receiver.bodies)
-    receiver.answer = lambda lines: (0, "") if len(receiver.bodies) == count + 1 else (204, "")
+    receiver.answer = lambda _: (0, "") if len(receiver.bodies) == 2 else (204, "")
     assert raftberry("forward", receiver.url, "--once").status == 0
-    assert set(receiver.lines) == {line("kitchen", "temperature", THEN + number) for number in range(2)}
+    assert receiver.lines == {line("kitchen", "temperature", THEN): 2}
+
+
+@pytest.mark.parametrize("status", [404, 500])
+def test_an_error_for_an_empty_request_stalls_nothing(node, raftberry: Raftberry, receiver, status):
+    write(node, "kitchen", "temperature", THEN)
+    node.store("door", "by", {THEN: "Anna"})
+    receiver.answer = lambda lines: (204, "") if lines else (status, "")
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert set(receiver.lines) == {line("kitchen", "temperature", THEN), f'by,sensor=door text="Anna" {THEN}'}
+
+
+def test_deleting_its_key_begins_a_position_anew(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
+    raftberry("forward", receiver.url, "--once", "--name", "f")
+    raftberry("kv", "delete", "forward/f")
+    raftberry("forward", receiver.url, "--once", "--name", "f")
+    assert receiver.lines == {line("kitchen", "temperature", THEN): 2}
+
+
+def test_a_position_that_has_made_way_sends_all_again_and_says_so(
+    node, raftberry: Raftberry, receiver, monkeypatch
+):
+    monkeypatch.setattr("appliance.state.forward.table.FORWARD_COMMAND_POSITIONS_MAX", 1)
+    write(node, "kitchen", "temperature", THEN)
+    said = [raftberry("forward", receiver.url, "--once", "--name", name).err for name in "aba"]
+    assert "no longer has this position" in said[-1]
+    assert receiver.lines == {line("kitchen", "temperature", THEN): 3}
 
 
 def test_roll_ups_are_sent_only_if_they_are_named(node, raftberry: Raftberry, receiver):
@@ -321,56 +323,12 @@ def test_roll_ups_are_sent_for_the_time_before_the_stored_readings(
 
 
 def test_a_token_that_may_not_read_roll_ups_is_named(node, raftberry: Raftberry, receiver, monkeypatch):
-    stream = Connection.stream
-
-    def without_roll_ups(connection, method, request, **options):
-        if "@" in request.metric:
-            raise errors.PermissionDenied("the token does not cover it")
-        return stream(connection, method, request, **options)
-
-    monkeypatch.setattr(Connection, "stream", without_roll_ups)
+    monkeypatch.setattr(Everyone, "check_read", lambda *_: lambda _, metric: "@" not in metric)
     write(node, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature@1h.max", THEN - HOUR_NS)
     result = raftberry("forward", receiver.url, "--once", "--metric", "temperature")
     assert (result.status, list(receiver.lines)) == (0, [line("kitchen", "temperature", THEN)])
     assert "no roll-ups are sent for dropped readings: the token may not read */temperature@*" in result.err
-
-
-@pytest.mark.parametrize(
-    ("metric", "value", "options", "version"),
-    [
-        ("by", 1.0, (), 1),
-        ("by", "Anna", (), 2),
-        ("by", "Anna", ("--as-written",), 1),
-        ("by@1h.max", 1.0, (), 2),
-        ("by@1h.max", 1.0, ("--metric", "*@*"), 1),
-    ],
-)
-def test_a_backlog_that_the_previous_release_would_misread_has_another_version(
-    node, raftberry: Raftberry, receiver, metric, value, options, version
-):
-    node.store("door", metric, {THEN: value})
-    receiver.headers = {"X-Influxdb-Build": "OSS"}
-
-    def version_after(answer):
-        receiver.answer = lambda lines: answer if lines else (204, "")
-        raftberry("forward", receiver.url, "--once", "--name", "f", *options)
-        return json.loads(node.node.state.key("forward/f").value)["parts"]["version"]
-
-    assert [version_after((400, "wrong type")), version_after((204, ""))] == [version, 1]
-    assert len(receiver.lines) == 1
-
-
-def test_a_position_that_left_text_out_sends_that_once(node, raftberry: Raftberry, receiver):
-    write(node, "kitchen", "temperature", THEN)
-    node.store("door", "by", {THEN: "Anna"})
-    words = ("forward", receiver.url, "--once", "--name", "f")
-    raftberry(*words)
-    head = json.loads(node.node.state.key("forward/f").value)
-    del head["parts"]["has_text"]
-    node.commit(put("forward/f", json.dumps(head).encode()))
-    receiver.lines.clear()
-    assert [raftberry(*words).status for _ in range(2)] == [0, 0]
-    assert receiver.lines == {f'by,sensor=door text="Anna" {THEN}': 1}
 
 
 def test_what_victoriametrics_cannot_hold_is_counted_once(node, raftberry: Raftberry, receiver):
@@ -453,9 +411,8 @@ def test_two_processes_with_one_name_are_noticed(node, raftberry: Raftberry, rec
     write(node, "kitchen", "temperature", THEN)
 
     def meddle(lines: list[str]) -> tuple[int, str]:
-        key = f"forward/127.0.0.1:{receiver.port}"
-        stored = json.dumps({"cluster_id": "c1", "after_index": 3}).encode()
-        node.commit(put(key, stored))
+        position = ForwardPosition(name=f"127.0.0.1:{receiver.port}")
+        node.commit(add_marks(AddMarksRequest(position=position, is_new=True)))
         return 204, ""
 
     receiver.answer = meddle
@@ -570,19 +527,18 @@ def test_texts_are_counted_and_read_apart_from_the_numbers_of_their_name(node):
     with Connection([node.address]) as connection:
         source = Source(connection, Selection())
         numbers, texts = ("door", "state", False), ("door", "state", True)
-        assert source.listing().series == {numbers: (1, 3, 3), texts: (2, 9, 2)}
+        assert dict(source.stored_spans()) == {numbers: (1, 3, 3), texts: (2, 9, 2)}
         assert (source.count(numbers, 2, 9), source.count(texts, 3, 9)) == (2, 1)
         assert [one.text_value for one in source.newest(texts, 8)] == [["open"]]
 
 
-def test_an_import_into_a_series_that_was_emptied_meanwhile_is_sent_and_the_doubt_is_said(
+def test_a_series_that_was_deleted_and_imported_again_gets_its_new_values(
     node, raftberry: Raftberry, receiver
 ):
-    write(node, "kitchen", "temperature", THEN, THEN + 1)
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", receiver.url, "--once")
     assert raftberry("series", "delete", "kitchen", "temperature", "--yes").status == 0
-    imported = THEN - 100 * HOUR_NS
-    write(node, "kitchen", "temperature", imported, imported + 1, THEN + 2)
+    node.store("kitchen", "temperature", {THEN: -1.0})
     node.run(node.node.trim_log)
-    assert "may lack readings of 1 series" in raftberry("forward", receiver.url, "--once").err
-    assert line("kitchen", "temperature", imported) in receiver.lines
+    assert "deleted" not in raftberry("forward", receiver.url, "--once").err
+    assert list(receiver.lines)[-1] == f"temperature,sensor=kitchen value=-1.0 {THEN}"

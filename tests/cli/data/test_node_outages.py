@@ -8,13 +8,15 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from appliance import errors
-from appliance.tools.forward import pacing, reporting, unconfirmed
-from appliance.tools.forward.keys import ClusterKeys
-from appliance.tools.forward.position import Position, PositionStore, Stored
+from appliance.forward import pacing, receipts, reporting
+from appliance.forward.marks import Marks
+from appliance.forward.position import Position
+from appliance.forwarding import ForwardStatus
+from raftberry.v1.forward_marks_pb2 import ForwardPosition
 from raftberry_grpc import failures
 from raftberry_grpc.connection import Connection
 from tests.cli.conftest import Raftberry
-from tests.tools.forward.receiver import LineReceiver, line_receiver
+from tests.forward.receiver import LineReceiver, line_receiver
 
 pytestmark = pytest.mark.slow
 
@@ -30,8 +32,8 @@ def receiver(node, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
 
     node.store("kitchen", "temperature", {10**18: 21.5})
     monkeypatch.setattr(pacing, "PAUSE_S_MIN", 0.01)
-    monkeypatch.setattr(unconfirmed, "DURABLE_AFTER_S", math.inf)
-    monkeypatch.setattr("appliance.tools.forward.node_outages.PAUSE_S", 0.0)
+    monkeypatch.setattr(receipts, "DURABLE_AFTER_S", math.inf)
+    monkeypatch.setattr("appliance.forward.node_outages.PAUSE_S", 0.0)
     monkeypatch.setattr(reporting.Reporter, "answered", follow)
     with line_receiver() as found:
         yield found
@@ -76,14 +78,15 @@ def test_only_once_gives_up_when_no_node_answers_while_readings_are_sent_again(
     assert (f"temperature,sensor=kitchen value=21.5 {10**18}" in receiver.lines) is not is_once
 
 
-def test_a_position_whose_answer_was_lost_is_not_taken_for_that_of_another_process(
+def test_a_confirmation_whose_answer_was_lost_is_not_taken_for_that_of_another_process(
     node, monkeypatch: pytest.MonkeyPatch
 ):
     with Connection([node.address]) as connection:
-        store = PositionStore(ClusterKeys(connection), "big", "home", say=print)
+        position = Position(connection, ForwardPosition(name="big"), 0.0)
+        position.add_marks(None, is_new=True)
+        before = position.list().head.revision
         with monkeypatch.context() as patch:
-            fail_once(patch, "call_at", lambda name: name == "Put", is_applied=True)
+            fail_once(patch, "call_at", lambda name: name == "ConfirmMarks", is_applied=True)
             with pytest.raises(failures.Unreachable):
-                store.save(Stored(Position("c1", 5)))
-        store.save(Stored(Position("c1", 7)))
-        assert store.load().position.after_index == 7
+                position.confirm(Marks(), ForwardStatus(), 0.0)
+        assert position.list().head.revision > before

@@ -19,10 +19,10 @@ from appliance.limits import PAGE_BYTES
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.node.salvage.replay import Replay
+from appliance.state.forward.receivers import StoredReceiver, set_receiver, store_progress
 from appliance.state.operations import encode_command, write_readings
 from appliance.state.reading_writes import ReadingWrites
 from appliance.state.retention.policies import drop_readings
-from appliance.state.settings.forwarding import StoredReceiver, set_receiver, store_progress
 from appliance.state.small_writes import SmallWrites
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_files import parse_meta

@@ -1,4 +1,4 @@
-"""`forward` of a release and of this tree go on from each other's positions, also in the middle of a history.
+"""This tree goes on from the positions that `forward` and `auto-forward` of a release have stored.
 
     python -m tests.process.support.released_forward TREE [CASE...]
 
@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftberry.v1 import reading_pb2
+from tests.forward.receiver import TAKEN, Answer, LineReceiver, line_receiver
 from tests.process.support.client import key_of, send, write
 from tests.process.support.nodes import THIS_TREE, Cluster, Command, Node, Program, wait_for
-from tests.tools.forward.receiver import TAKEN, Answer, LineReceiver, line_receiver
+from tests.process.test_auto_forward import auto_forward, shown
 
 SENSORS: Final = 12
 LENGTH: Final = 10_000
@@ -64,10 +65,10 @@ class Trial:
         assert arrived == self.written, f"{program.name} skipped {len(self.written - arrived):,} readings"
         return self.receiver.lines.total() - before
 
-    def leave_waiting(self) -> None:
-        """Let this tree store all that is unsent as its backlog, and an index that is past it."""
+    def leave_waiting(self, program: Program) -> None:
+        """Let a program store all that is unsent as its backlog, and an index that is past it."""
         self.receiver.answer = lambda lines: (400, "wrong type") if lines else TAKEN
-        with self.forward(THIS_TREE, "--once") as command:
+        with self.forward(program, "--once") as command:
             command.wait(status=2)
 
     def wait_for_position(self, what: str, test: Callable[[dict[str, Any]], object]) -> None:
@@ -81,9 +82,9 @@ class Trial:
 def check_after_whole_runs(trial: Trial, release: Program) -> None:
     trial.write(0, FIRST_NS, 100)
     trial.finish(release)
-    for number, program in enumerate((THIS_TREE, release, THIS_TREE), 1):
-        trial.write(0, FIRST_NS - number, 3)
-        assert trial.finish(program) == 3
+    for number in (1, 2):
+        trial.write(0, FIRST_NS - 10 * number * STEP_NS, 3)
+        assert trial.finish(THIS_TREE) == 3
 
 
 def check_within_a_history(trial: Trial, first: Program, second: Program) -> None:
@@ -92,7 +93,7 @@ def check_within_a_history(trial: Trial, first: Program, second: Program) -> Non
     is_stored = threading.Event()
 
     def slowly(lines: list[str]) -> Answer:
-        # Both versions store their progress within half a minute, for which the history must last.
+        # The release stores its progress within half a minute, for which the history must last.
         return (0, "") if lines and is_stored.wait(len(lines) / 2_500) else TAKEN
 
     trial.receiver.answer = slowly
@@ -111,37 +112,51 @@ def check_within_a_history(trial: Trial, first: Program, second: Program) -> Non
 
 
 def check_within_an_outage(trial: Trial, release: Program) -> None:
-    """An import waits in this tree's backlog, and the history is not sent again."""
+    """An import waits in the release's backlog, and the history is not sent again."""
     trial.write(0, FIRST_NS, 100)
-    trial.finish(THIS_TREE)
+    trial.finish(release)
     trial.write(0, FIRST_NS - 10_000 * STEP_NS, 30)
-    trial.leave_waiting()
-    assert trial.finish(release) <= 40
-    assert trial.finish(THIS_TREE) == 0
+    trial.leave_waiting(release)
+    assert [trial.finish(THIS_TREE) for _ in range(2)] == [30, 0]
 
 
 def check_with_text(trial: Trial, release: Program) -> None:
-    trial.write_text(1, FIRST_NS)
-    check_with_unasked_series(trial, release)
-
-
-def check_with_roll_ups(trial: Trial, release: Program) -> None:
-    for figure in ("min", "max"):
-        trial.write(0, FIRST_NS - 100 * STEP_NS, 10, f"bar@1m.{figure}")
-    check_with_unasked_series(trial, release)
-
-
-def check_with_unasked_series(trial: Trial, release: Program) -> None:
-    """The release sends the backlog or refuses the position. It takes that again once the backlog is sent."""
+    """The release has left the text out."""
     trial.write(0, FIRST_NS, 100)
-    trial.leave_waiting()
-    trial.receiver.answer = lambda _: TAKEN
+    trial.finish(release)
+    trial.write_text(1, FIRST_NS)
     with trial.forward(release, "--once") as command:
-        ended = command.wait(status=None)
-    assert ended.returncode == 0 or "holds something else" in ended.stderr, ended
-    trial.finish(THIS_TREE)
-    trial.write(0, FIRST_NS - 1, 1)
-    assert trial.finish(release) == 1
+        command.wait()
+    assert trial.finish(THIS_TREE) == 1
+
+
+def check_auto_forward(folder: Path, release: Program) -> None:
+    """Upgrade two nodes one by one. The first leads meanwhile, and pauses."""
+    with Cluster(folder, size=2, program=release) as cluster, line_receiver() as receiver:
+        cluster.start()
+        first, second = cluster.nodes
+        trial = Trial(first, receiver, "auto")
+        trial.write(0, FIRST_NS, LENGTH)
+        auto_forward(first, "on", receiver.url, "--interval", "1s")
+        wait_for("the history", lambda: "all stored readings" in first.log + second.log, timeout_s=TIMEOUT_S)
+        # The release stores its position right after it has said so.
+        wait_for("the position", lambda: shown(first)["state"] == "up to date", timeout_s=TIMEOUT_S)
+        receiver.answer = lambda _: (503, "")
+        trial.write(0, FIRST_NS - STEP_NS, 1)
+        for node in (first, second):
+            node.terminate()
+            node.program = THIS_TREE
+            node.serve()
+            if node is first:
+                cluster.command("transfer", first.name)
+                wait_for("the pause", lambda: "pauses" in (shown(first)["last_error"] or ""))
+                receiver.answer = lambda _: TAKEN
+                trial.write(0, FIRST_NS + LENGTH * STEP_NS, 5)
+                cluster.leader().command("verify")
+        wait_for("every reading", lambda: len(receiver.lines) == len(trial.written), timeout_s=TIMEOUT_S)
+        assert receiver.lines.total() == len(trial.written)
+        assert shown(first)["lost"] == 0
+    print(f"auto-forward after {release.name}: no reading skipped or repeated")
 
 
 def main(tree: Path, names: list[str]) -> None:
@@ -149,17 +164,18 @@ def main(tree: Path, names: list[str]) -> None:
     checks: dict[str, Callable[[Trial], None]] = {
         "whole": lambda trial: check_after_whole_runs(trial, release),
         "up": lambda trial: check_within_a_history(trial, release, THIS_TREE),
-        "down": lambda trial: check_within_a_history(trial, THIS_TREE, release),
         "outage": lambda trial: check_within_an_outage(trial, release),
         "text": lambda trial: check_with_text(trial, release),
-        "roll-ups": lambda trial: check_with_roll_ups(trial, release),
     }
     with (
         tempfile.TemporaryDirectory() as folder,
         Cluster(Path(folder), size=1) as cluster,
     ):
         cluster.start()
-        for name in names or checks:
+        for name in names or [*checks, "auto"]:
+            if name == "auto":
+                check_auto_forward(Path(folder) / name, release)
+                continue
             began_s = time.monotonic()
             with line_receiver() as receiver:
                 checks[name](Trial(cluster.leader(), receiver, name))

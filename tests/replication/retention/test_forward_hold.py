@@ -7,14 +7,17 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from appliance.forwarding import Undelivered
 from appliance.limits import MIB
 from appliance.names.policies import Policy, RollUp
+from appliance.replication.options import DROP_OLDEST
 from appliance.replication.space import log_sizes
+from appliance.state.forward.listing import add_marks, confirm_marks
+from appliance.state.forward.receivers import StoredReceiver, delete_receiver, set_receiver
 from appliance.state.retention.policies import set_policy
-from appliance.state.settings.forwarding import StoredReceiver, delete_receiver, set_receiver
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.compaction.oldest_readings import Drop
+from raftberry.v1.forward_marks_pb2 import AddMarksRequest, ConfirmMarksRequest, ForwardPosition
+from raftberry.v1.forward_report_pb2 import ForwardConfirmation
 from tests.replication.harness import Cluster, cluster
 from tests.replication.retention.test_keeper import submit, times_of, write
 from tests.replication.retention.test_space_forecast import OPTIONS, keep, shares, store
@@ -29,7 +32,6 @@ def made(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
     monkeypatch.setattr(log_sizes, "BUCKET_BYTES", 1_000)
     with cluster(size=getattr(request, "param", 1), options=OPTIONS) as made:
         submit(made, made.elect(), set_receiver(CENTRE))
-        made.leader.core.forward_hold.begin()
         yield made
 
 
@@ -42,12 +44,21 @@ def days_ago(made: Cluster, age: float) -> int:
     return int(made.clock.wall_ns() - age * DAY_NS)
 
 
-def report(
-    made: Cluster, common_ns: int = TIME_MAX, receiver: StoredReceiver = CENTRE, **series_ns: int
-) -> None:
-    core = made.leader.core
-    held = {("greenhouse", metric): time for metric, time in series_ns.items()}
-    core.forward_hold.report(receiver, Undelivered(core.state.position.index, common_ns, held))
+def report(made: Cluster, receiver: StoredReceiver = CENTRE, **lacked_from_ns: int) -> None:
+    """Mark all readings for a receiver, and confirm all but those of some metrics from a time on."""
+    state, position = made.leader.core.state, ForwardPosition(id=receiver.position_id, metric=receiver.metric)
+    submit(made, made.leader, add_marks(AddMarksRequest(position=position, is_new=True)))
+    confirmation = ForwardConfirmation(
+        revision=state.marks.find(receiver.position_id).header.revision,
+        series=[state.find_series("greenhouse", metric).series_ref for metric in lacked_from_ns],
+        from_unix_nano=lacked_from_ns.values(),
+        reading_counts=[10**9] * len(lacked_from_ns),
+    )
+    submit(
+        made,
+        made.leader,
+        confirm_marks(state.marks, ConfirmMarksRequest(position=position, confirmation=confirmation)),
+    )
 
 
 def ages_after_search(made: Cluster, metric: str = "t") -> list[int]:
@@ -65,13 +76,13 @@ def test_a_policy_drops_only_what_was_delivered(made: Cluster, roll_ups) -> None
     assert ages_after_search(made) == ages_after_search(made) == [9, 7, 5, 0], "nothing is known yet"
     report(made, t=days_ago(made, 8))
     assert (ages_after_search(made), ages_after_search(made, "sent")) == ([7, 5, 0], [0])
-    report(made, days_ago(made, 6))
+    report(made, t=days_ago(made, 6))
     assert ages_after_search(made) == [5, 0]
     report(made)
     assert ages_after_search(made) == [0]
 
 
-def test_an_import_that_the_process_has_not_read_yet_stays(made: Cluster) -> None:
+def test_an_import_stays_until_it_is_confirmed(made: Cluster) -> None:
     write_days(made, 9, 0)
     keep(made, "1d")
     report(made)
@@ -93,13 +104,13 @@ def test_the_slowest_receiver_counts_for_the_series_that_it_gets_until_it_is_off
     for metric in ("t", "other"):
         write_days(made, 9, 0, metric=metric)
     report(made)
-    report(made, days_ago(made, 10), slow)
+    report(made, slow, t=days_ago(made, 10))
     assert (ages_after_search(made), ages_after_search(made, "other")) == ([9, 0], [0])
     submit(made, made.leader, delete_receiver("slow"))
     assert ages_after_search(made) == [0]
 
 
-def test_a_report_from_before_a_request_to_send_again_releases_nothing(made: Cluster) -> None:
+def test_nothing_is_released_until_the_process_has_marked_what_it_must_send_again(made: Cluster) -> None:
     write_days(made, 9, 0)
     submit(made, made.leader, set_receiver(CENTRE, start_ns=0))
     keep(made, "1d")
@@ -107,10 +118,18 @@ def test_a_report_from_before_a_request_to_send_again_releases_nothing(made: Clu
     assert ages_after_search(made) == [9, 0]
 
 
+def test_a_forward_by_hand_holds_nothing(made: Cluster) -> None:
+    write_days(made, 9, 0)
+    report(made)
+    submit(made, made.leader, add_marks(AddMarksRequest(position=ForwardPosition(name="hand"), is_new=True)))
+    keep(made, "1d")
+    assert ages_after_search(made) == [0]
+
+
 def fill_during_outage(made: Cluster, percent: int) -> None:
     keep(made, "1d")
+    report(made)
     store(made, percent, 10 * DAY_NS, age_ns=2 * DAY_NS)
-    report(made, days_ago(made, 100))
     assert ages_after_search(made)
 
 
@@ -121,11 +140,13 @@ def wait(made: Cluster, seconds: int) -> None:
         made.run_for(300)
 
 
-def test_a_warning_frees_the_space_before_the_next_search_and_before_a_write_is_refused(
+def test_a_nearly_full_store_is_freed_before_the_next_search_and_before_a_write_is_refused(
     made: Cluster,
 ) -> None:
-    fill_during_outage(made, 60)
-    store(made, 18, DAY_NS // 2)
+    fill_during_outage(made, 80)
+    wait(made, 30)
+    assert max(shares(made)) > 0.75, "a warning alone gives nothing up"
+    store(made, 14, DAY_NS // 2)
     wait(made, 30)
     assert max(shares(made)) < 0.4
     assert not made.leader.core.housekeeping.no_room
@@ -133,22 +154,33 @@ def test_a_warning_frees_the_space_before_the_next_search_and_before_a_write_is_
 
 def test_a_store_that_fills_slowly_is_freed_although_the_forecast_trusts_the_policy(made: Cluster) -> None:
     keep(made, "1d")
-    report(made, days_ago(made, 100))
+    report(made)
     fullest = 0.0
-    for _ in range(12):
-        store(made, 8, DAY_NS // 2)
+    for _ in range(26):
+        store(made, 4, DAY_NS // 2)
         fullest = max(fullest, *shares(made))
         made.clock.now_ns += DAY_NS // 2
         wait(made, 70)
-        assert made.leader.core.space_forecast.problem is None
-    assert 0.7 < fullest < 0.85
+        assert not made.leader.core.housekeeping.no_room
+    assert 0.85 < fullest < 0.97
+
+
+def test_drop_oldest_drops_nothing_while_kept_readings_can_go(made: Cluster) -> None:
+    write_days(made, 400, 0, metric="precious")
+    submit(made, made.leader, set_policy(Policy("*", "t", DAY_NS)))
+    report(made)
+    store(made, 60, 10 * DAY_NS, age_ns=2 * DAY_NS)
+    assert ages_after_search(made)
+    made.leader.core.reconfigure(replace(OPTIONS, when_full=DROP_OLDEST, store_bytes_max=MIB * 2 // 3))
+    wait(made, 30)
+    assert (ages_after_search(made), ages_after_search(made, "precious")) == ([], [400, 0])
 
 
 @pytest.mark.parametrize("made", [3], indirect=True)
-def test_the_warning_of_a_follower_ends_the_wait_too(made: Cluster) -> None:
+def test_a_follower_that_runs_out_of_space_ends_the_wait_too(made: Cluster) -> None:
     fill_during_outage(made, 40)
     follower = next(machine for machine in made.machines.values() if machine is not made.leader)
-    follower.core.reconfigure(replace(OPTIONS, store_bytes_max=MIB // 2))
+    follower.core.reconfigure(replace(OPTIONS, store_bytes_max=MIB // 3))
     for _ in range(400):
         made.run_for(100)
     assert not times_of(made.leader, "t")

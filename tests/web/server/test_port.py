@@ -15,12 +15,12 @@ import pytest
 from starlette.types import Receive, Scope, Send
 
 from appliance.errors import ConfigurationError
+from appliance.forward.receiver import parse_receiver, try_receiver
 from appliance.forwarding import Cause
 from appliance.host import accepting
 from appliance.model import ClusterId, MemberId
 from appliance.node.status.arrivals import Arrivals
 from appliance.security.keyring import Keyring
-from appliance.tools.forward.receiver import parse_receiver, try_receiver
 from appliance.web.server import full_connection
 from appliance.web.server import port as server
 from appliance.web.server.port import WebServer

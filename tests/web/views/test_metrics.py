@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from appliance.ingest.influx.handler import SharedIngest
 from appliance.model import Resources, Role
 from appliance.replication.histogram import COMMIT_BOUNDS_NS, Histogram
-from appliance.state.settings.forwarding import StoredReceiver, set_receiver
+from appliance.state.forward.receivers import StoredReceiver, set_receiver
 from appliance.web.process_info import ProcessInfo
 from appliance.web.views.process_metrics import ProcessMetrics
 from tests.memory_node import MemoryNode, memory_cluster, until

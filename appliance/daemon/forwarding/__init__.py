@@ -1,1 +1,0 @@
-"""The leader's side of `auto-forward`: it runs the forwarding process, and stores its progress."""

@@ -1,0 +1,1 @@
+"""`auto-forward`: the process that forwards for the leader, and the leader's side of it."""

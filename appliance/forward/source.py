@@ -1,0 +1,143 @@
+"""Reads the series and readings that are to be forwarded from the cluster's store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from appliance.forward.marks import SeriesKey, Span
+from appliance.names.roll_ups import is_roll_up
+from appliance.rpc.methods import GET_STATUS, QUERY, WATCH
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tools.calls.series import list_series
+from appliance.tools.calls.texts import numbers_of
+from raftberry.v1 import cluster_pb2, reading_pb2
+from raftberry_grpc.connection import Connection
+from raftberry_grpc.watcher import watch_log
+
+_COUNT: Final = reading_pb2.AGGREGATION_COUNT
+
+
+class Selection(Struct, frozen=True):
+    """The series whose readings are sent."""
+
+    sensor: str = "*"
+    metric: str = "*"
+
+    @property
+    def roll_up_glob(self) -> str:
+        return f"{self.metric}@*"
+
+    def has(self, metric: str) -> bool:
+        """Return whether a metric that matches the glob is forwarded whole. Roll-ups are only if the glob has an @."""
+        return "@" in self.metric or not is_roll_up(metric)
+
+
+class Source:
+    """The stored readings of a selection, without their corrections."""
+
+    def __init__(self, connection: Connection, selection: Selection) -> None:
+        self._connection = connection
+        self.selection = selection
+
+    def cluster_id(self) -> str:
+        return cluster_id_of(self._connection)
+
+    def stored_spans(self) -> list[tuple[SeriesKey, Span]]:
+        """Return the span of each selected series that has readings, with the count of all that were ever written."""
+        selection = self.selection
+        return [
+            ((one.sensor, one.metric, one.text), _span_of(one))
+            for one in list_series(self._connection, selection.sensor, selection.metric)
+            if one.reading_count and selection.has(one.metric)
+        ]
+
+    def logged(
+        self, after_index: int, index: int, check_stop: Callable[[], None]
+    ) -> Iterator[reading_pb2.Readings]:
+        """Yield the selected readings of the log, at least up to `index`. Raises HistoryGone and IndexNotReached."""
+        selection = self.selection
+        request = reading_pb2.WatchRequest(
+            sensor=selection.sensor, metric=selection.metric, after_index=after_index, include_text=True
+        )
+        entries = watch_log(
+            self._connection, WATCH, request, on_trouble=lambda _: check_stop(), tells_progress=True
+        )
+        for messages in entries:
+            check_stop()
+            for message in messages:
+                yield from (
+                    one for one in message.readings if one.time_unix_nano and selection.has(one.metric)
+                )
+            if request.after_index >= index:
+                return
+
+    def read(
+        self, sensor: str, metric: str, first: int, last: int, *, with_text: bool
+    ) -> Generator[reading_pb2.Readings]:
+        """Yield the readings that two globs match, those of each series in order. Closing it ends the query."""
+        request = _query(sensor, metric, first, last, with_text=with_text)
+        for response in self._connection.stream(QUERY, request):
+            yield from (readings for readings in response.readings if readings.time_unix_nano)
+
+    def count(self, key: SeriesKey, first: int, last: int) -> int:
+        """Count the readings of one series. Like the aggregation, it leaves out NaN, which cannot be sent anyway."""
+        request = _query(key[0], key[1], first, last, with_text=key[2])
+        request.aggregations.append(_COUNT)
+        return sum(
+            int(sum(numbers_of(readings)))
+            for response in self._connection.stream(QUERY, request)
+            for readings in response.readings
+            if (readings.sensor, readings.metric, response.text) == key
+        )
+
+    def newest(self, key: SeriesKey, last: int = TIME_MAX) -> list[reading_pb2.Readings]:
+        """Return the newest reading of a series up to the time `last`, if there is one."""
+        request = _query(key[0], key[1], TIME_MIN, last, with_text=key[2])
+        request.descending = True
+        request.limit = 1
+        return [
+            readings
+            for response in self._connection.stream(QUERY, request)
+            for readings in response.readings
+            if readings.time_unix_nano and key_of(readings) == key
+        ]
+
+
+def cluster_id_of(connection: Connection) -> str:
+    return connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).cluster_id
+
+
+def key_of(readings: reading_pb2.Readings) -> SeriesKey:
+    return readings.sensor, readings.metric, bool(readings.text_value)
+
+
+def sliced(readings: reading_pb2.Readings, start: int, end: int) -> reading_pb2.Readings:
+    """Return the readings of a message from the place `start` up to `end`."""
+    if start == 0 and end >= len(readings.time_unix_nano):
+        return readings
+    return reading_pb2.Readings(
+        sensor=readings.sensor,
+        metric=readings.metric,
+        time_unix_nano=readings.time_unix_nano[start:end],
+        value=readings.value[start:end],
+        int_value=readings.int_value[start:end],
+        text_value=readings.text_value[start:end],
+    )
+
+
+def _span_of(series: reading_pb2.Series) -> Span:
+    return Span(series.first_time_unix_nano, series.last_time_unix_nano, series.reading_count)
+
+
+def _query(sensor: str, metric: str, first: int, last: int, *, with_text: bool) -> reading_pb2.QueryRequest:
+    return reading_pb2.QueryRequest(
+        sensor=sensor,
+        metric=metric,
+        start_time_unix_nano=first if first > TIME_MIN else None,
+        end_time_unix_nano=last + 1 if last < TIME_MAX else None,
+        include_text=with_text,
+        raw=True,
+    )

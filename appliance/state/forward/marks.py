@@ -1,0 +1,105 @@
+"""Marks as columns: spans of time whose readings a receiver may lack. Pure functions.
+
+Invariant: no function but `cut` and `lacked` uncovers a time. Counts within a mark are estimated with divisions and
+products of floats, which give the same bits on every machine.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.encoding.columns import find
+
+Column: TypeAlias = NDArray[np.int64]
+Marks: TypeAlias = NDArray[np.int64]
+"""Four columns, sorted by the first two: a series' ref, a first and a last time, and the readings written there."""
+
+REF, FIRST, LAST, COUNT = range(4)
+NO_MARKS: Final[Marks] = np.empty((4, 0), np.int64)
+
+MARKS_PER_SERIES_MAX: Final = 6
+"""Enough to keep a history, an import, late readings and an outage apart."""
+
+_JOINED_BITS: Final = 36
+"""Times that differ only in these bits, about a minute, share a mark."""
+
+
+def marks_of(refs: Column, times: Column) -> Marks:
+    """Return unsorted marks for some readings."""
+    minutes = times >> _JOINED_BITS
+    starts = np.append(0, np.flatnonzero((refs[1:] != refs[:-1]) | (minutes[1:] != minutes[:-1])) + 1)
+    ends = np.minimum.reduceat(times, starts), np.maximum.reduceat(times, starts)
+    return np.array([refs[starts], *ends, np.diff(starts, append=len(times))])
+
+
+def joined(marks: Marks, added: Marks) -> Marks:
+    """Add marks that may be unsorted, and merge the nearest ones of each series that has too many."""
+    if not added.size:
+        return marks
+    is_touched = np.isin(marks[REF], added[REF])
+    merged = _merged(np.hstack((marks[:, is_touched], added)))
+    both = np.hstack((marks[:, ~is_touched], merged))
+    return both[:, both[REF].argsort(kind="stable")]
+
+
+def _merged(marks: Marks) -> Marks:
+    """Keep the widest gaps of each series.
+
+    A gap's width is the highest bit in which its ends differ. Unlike their distance, that gives the same marks however
+    the readings were cut into batches, which differs between nodes.
+    """
+    refs, firsts, lasts, counts = marks[:, np.lexsort((marks[FIRST], marks[REF]))]
+    lasts = lasts[np.lexsort((lasts, refs))]
+    is_end = refs[1:] != refs[:-1]
+    widths = np.frexp((lasts[:-1] ^ firsts[1:]).view(np.uint64) >> np.uint64(_JOINED_BITS))[1]
+    gaps = np.flatnonzero(~is_end & (lasts[:-1] < firsts[1:]) & (widths > 0))
+    gaps = gaps[np.lexsort((-widths[gaps], refs[gaps]))]
+    ranks = np.arange(len(gaps)) - refs[gaps].searchsorted(refs[gaps])
+    is_end[gaps[ranks < MARKS_PER_SERIES_MAX - 1]] = True
+    starts = np.append(0, np.flatnonzero(is_end) + 1)
+    return np.array(
+        [refs[starts], firsts[starts], np.maximum.reduceat(lasts, starts), np.add.reduceat(counts, starts)]
+    )
+
+
+def cut(marks: Marks, refs: Column, span: Span) -> tuple[Marks, Marks]:
+    """Take a span out of the marks of some series. Return what stays, and what was taken."""
+    is_hit = np.isin(marks[REF], refs) & (marks[FIRST] <= span.last) & (marks[LAST] >= span.first)
+    if not is_hit.any():
+        return marks, NO_MARKS
+    hit = marks[:, is_hit]
+    before, taken, after = hit.copy(), hit.copy(), hit.copy()
+    taken[FIRST], taken[LAST] = np.maximum(hit[FIRST], span.first), np.minimum(hit[LAST], span.last)
+    before[LAST], after[FIRST] = taken[FIRST] - 1, taken[LAST] + 1
+    has_before, has_after = hit[FIRST] < span.first, hit[LAST] > span.last
+    before[COUNT] = np.where(has_before, _steps_to(hit, span.first, np.ceil), 0)
+    after[COUNT] = np.where(has_after, np.maximum(hit[COUNT] - 1 - _steps_to(hit, span.last, np.floor), 0), 0)
+    taken[COUNT] = hit[COUNT] - before[COUNT] - after[COUNT]
+    # The two sides of a delete may merge again, if the series has too many marks.
+    return joined(marks[:, ~is_hit], np.hstack((before[:, has_before], after[:, has_after]))), taken
+
+
+def _steps_to(marks: Marks, time: int, rounded: np.ufunc) -> Column:
+    """Estimate the intervals from the first reading of each mark to a time, as if its readings were evenly spaced."""
+    # Without a sign, the distance of any two times fits.
+    passed = (np.clip(time, marks[FIRST], marks[LAST]) - marks[FIRST]).view(np.uint64)
+    length = np.maximum((marks[LAST] - marks[FIRST]).view(np.uint64), 1)
+    steps: Column = rounded(passed / length * np.maximum(marks[COUNT] - 1, 0)).astype(np.int64)
+    return steps
+
+
+def lacked(marks: Marks, refs: Column, starts: Column, counts: Column) -> Marks:
+    """Return the marks of some series from a time on, with at most so many readings for each. `refs` is sorted."""
+    if not len(refs):
+        return NO_MARKS
+    places, is_named = find(marks[REF], refs)
+    is_kept = is_named & (marks[LAST] >= starts[places])
+    kept, places = marks[:, is_kept], places[is_kept]
+    kept[FIRST] = np.maximum(kept[FIRST], starts[places])
+    sums = np.bincount(places, kept[COUNT])[places]
+    kept[COUNT] = np.ceil(kept[COUNT] * np.minimum(counts[places], sums) / np.maximum(sums, 1))
+    return kept

@@ -1,0 +1,184 @@
+"""The positions of all forwardings, which `apply` marks with each write. They exist from features.V0_9 on.
+
+Invariant: the written readings are folded into the marks before anything reads or cuts those. When else that happens
+changes no result. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import blake2b
+from itertools import pairwise
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound
+from appliance.forwarding import ForwardStatus
+from appliance.limits import FORWARD_COMMAND_POSITIONS_MAX, FORWARD_CONFIRMED_SERIES_MAX
+from appliance.names.globs import check_pattern
+from appliance.state.forward import marks
+from appliance.state.forward.marks import NO_MARKS, Column
+from appliance.state.forward.position import MarkedPosition
+from appliance.state.forward.records import PositionCapture, decode_positions
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.head import DropReason
+from appliance.tsdb.series.table import SeriesTable
+from appliance.tsdb.series.written_times import WrittenTimes
+from raftberry.internal.v1 import forwarding_pb2
+from raftberry.internal.v1.forwarding_pb2 import StoredPosition
+from raftberry.v1.forward_report_pb2 import ForwardConfirmation
+
+FOLDED_READINGS: Final = 8_192
+"""About so many written readings are folded at once. A fold's calls of numpy cost as much as a thousand readings."""
+
+LISTENER_ENTRIES_MAX: Final = 100_000
+"""The entries without a call after which a listener counts as abandoned. A running process asks every second."""
+
+
+def id_of_name(name: str) -> int:
+    """Return the id of the position of a `forward` that runs by hand."""
+    return int.from_bytes(blake2b(name.encode(), digest_size=8, person=b"by hand").digest())
+
+
+class MarkTable:
+    def __init__(self, series: SeriesTable) -> None:
+        self.series = series
+        self._positions: dict[int, MarkedPosition] = {}
+
+    def find(self, position_id: int) -> MarkedPosition | None:
+        """Return a position with all its marks. It is valid until the next write."""
+        self.fold()
+        return self._positions.get(position_id)
+
+    def fold(self) -> None:
+        if (written := self.series.written) is None:
+            return
+        for position in self._positions.values():
+            position.fit()
+        if written.rows or written.singles:
+            rows, times = written.take()
+            for position in self._positions.values():
+                position.add_readings(rows, times)
+
+    def end_entry(self, index: int) -> None:
+        """Bound the memory of what waits for a fold or for a listing."""
+        if (written := self.series.written) is None or len(written.rows) + len(
+            written.singles
+        ) < FOLDED_READINGS:
+            return
+        for position in self._positions.values():
+            if position.listener and index > position.listener.asked_index + LISTENER_ENTRIES_MAX:
+                position.listener = None
+        self.fold()
+
+    def before_removal(self, rows: Column, span: Span, reason: DropReason) -> None:
+        self.fold()
+        for position in self._positions.values():
+            position.remove(rows, span, is_deleted=reason is DropReason.DELETE)
+
+    def pack_series(self) -> None:
+        """Let the table of series renumber its rows."""
+        self.fold()
+        if (moved := self.series.pack()) is not None:
+            for position in self._positions.values():
+                position.follow_packing(moved)
+
+    def add(self, change: forwarding_pb2.AddMarks, index: int) -> None:
+        """Mark stored readings. Raises NotApplied, with nothing changed."""
+        start_ns = change.start_unix_nano if change.HasField("start_unix_nano") else TIME_MIN
+        if not change.is_new:
+            position = self._existing(change.position_id)
+            position.add(position.stored_from(start_ns))
+            return
+        for glob in (*change.sensors, *change.metrics):
+            check_pattern("position", glob)
+        self.fold()
+        header = StoredPosition(
+            sensors=change.sensors, metrics=change.metrics, is_by_hand=change.is_by_hand, revision=index
+        )
+        position = MarkedPosition(self.series, header)
+        position.closed = marks.joined(NO_MARKS, position.stored_from(start_ns))
+        self._put(change.position_id, position)
+        by_hand = sorted(
+            (one.header.revision, key) for key, one in self._positions.items() if one.header.is_by_hand
+        )
+        for _, position_id in by_hand[:-FORWARD_COMMAND_POSITIONS_MAX]:
+            self.delete(position_id)
+
+    def confirm(self, change: forwarding_pb2.ConfirmMarks, index: int) -> None:
+        """Apply a confirmation. Raises NotApplied, with nothing changed."""
+        check_confirmation(change.confirmation)
+        position = self._existing(change.position_id)
+        if change.confirmation.revision != position.header.revision:
+            raise ConditionFailed(
+                "the position has changed since its marks were listed: nothing was confirmed"
+            )
+        position.confirm(change.confirmation, index)
+
+    def adopt(self, name: str, position_id: int) -> None:
+        """Copy the position of a `forward` for a receiver of `auto-forward`, if there is one."""
+        self.delete(position_id)
+        if position := self.find(id_of_name(name)):
+            self._load(_capture_of(position_id, position)).header.is_by_hand = False
+
+    def delete(self, position_id: int) -> None:
+        self._positions.pop(position_id, None)
+        if not self._positions:
+            self.series.written = None
+
+    def receivers_ids(self) -> set[int]:
+        return {key for key, position in self._positions.items() if not position.header.is_by_hand}
+
+    def _existing(self, position_id: int) -> MarkedPosition:
+        if position := self.find(position_id):
+            return position
+        raise NotFound("the cluster has no such position of a forwarding")
+
+    def _put(self, position_id: int, position: MarkedPosition) -> None:
+        self._positions[position_id] = position
+        self.series.written = self.series.written or WrittenTimes()
+
+    def capture(self) -> list[PositionCapture]:
+        self.fold()
+        return [_capture_of(key, self._positions[key]) for key in sorted(self._positions)]
+
+    def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Load the records of a checkpoint, after its series. Raises CorruptData, WrittenByNewer."""
+        try:
+            for stored in decode_positions(records):
+                self._load(stored)
+        except DecodeError as error:
+            raise CorruptData("store settings", f"{error}; rebuild this node from its peers") from error
+
+    def _load(self, stored: PositionCapture) -> MarkedPosition:
+        position = MarkedPosition(self.series, StoredPosition.FromString(stored.header))
+        position.closed, position.open.late = stored.closed, stored.late
+        position.open.load_tails(stored.tails)
+        self._put(stored.position_id, position)
+        return position
+
+
+def _capture_of(position_id: int, position: MarkedPosition) -> PositionCapture:
+    header = position.header.SerializeToString(deterministic=True)
+    tails = position.open.stored_tails(position.is_selected)
+    return PositionCapture(position_id, header, position.closed, position.open.late, tails)
+
+
+def check_confirmation(confirmation: ForwardConfirmation) -> None:
+    """Raise InvalidArgument unless it has sorted series, with a time and a count for each."""
+    ForwardStatus.of(confirmation.totals)
+    count = len(confirmation.series)
+    if (
+        not count
+        == len(confirmation.from_unix_nano)
+        == len(confirmation.reading_counts)
+        <= FORWARD_CONFIRMED_SERIES_MAX
+    ):
+        raise InvalidArgument(
+            "series", f"at most {FORWARD_CONFIRMED_SERIES_MAX}, each with a time and a count"
+        )
+    is_sorted = all(earlier < later for earlier, later in pairwise(confirmation.series[:]))
+    if not is_sorted or min(confirmation.reading_counts[:], default=0) < 0:
+        raise InvalidArgument("series", "they must ascend, and no count is negative")

@@ -1,1 +1,0 @@
-"""The process that forwards readings for `auto-forward`. The leader starts it."""

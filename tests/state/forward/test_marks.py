@@ -1,0 +1,201 @@
+"""The marks that `apply` makes for a forwarding, and their records."""
+
+from __future__ import annotations
+
+import zlib
+from random import Random
+
+import numpy as np
+import pytest
+
+from appliance import limits
+from appliance.errors import ConditionFailed, InvalidArgument, NotFound
+from appliance.state.forward import marks, table
+from appliance.state.forward.listing import add_marks, confirm_marks, list_marks
+from appliance.state.forward.receivers import StoredReceiver, delete_receiver, set_receiver
+from appliance.state.forward.table import id_of_name
+from appliance.state.operations import delete_series, write_readings
+from appliance.state.retention.policies import drop_readings
+from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
+from appliance.tsdb.series import table as series_table
+from raftberry.internal.v1.command_pb2 import Operation, PutKey
+from raftberry.v1.forward_marks_pb2 import (
+    AddMarksRequest,
+    ConfirmMarksRequest,
+    ForwardPosition,
+    ListMarksRequest,
+)
+from raftberry.v1.forward_report_pb2 import ForwardConfirmation
+from tests.state.fakes import NOW, Cluster, columns, seeds, write
+
+BIG = ForwardPosition(name="big")
+
+
+def begin(node, position=BIG):
+    node.commit(add_marks(AddMarksRequest(position=position, is_new=True)))
+
+
+def listed(node, position=BIG):
+    responses = list_marks(node.state.marks, ListMarksRequest(position=position), node.state.position.index)
+    found = (mark for response in responses for mark in response.marks)
+    return sorted(
+        (mark.sensor, mark.first_unix_nano, mark.last_unix_nano, mark.reading_count) for mark in found
+    )
+
+
+def confirmation(node, **fields):
+    fields.setdefault("revision", node.state.marks.find(id_of_name("big")).header.revision)
+    request = ConfirmMarksRequest(position=BIG, confirmation=ForwardConfirmation(**fields))
+    return confirm_marks(node.state.marks, request)
+
+
+def records_of(node):
+    node.checkpoint()
+    return {key: value for (name, key), value in node.store.tables.items() if name == "settings"}
+
+
+def test_the_records_have_these_bytes():
+    node = Cluster()
+    node.commit(write([5, 9], [1.0, 2.0]))
+    node.commit(set_receiver(StoredReceiver("c", "http://h/", position_id=258)))
+    begin(node, ForwardPosition(id=258))
+    node.commit(write([7, 300], [1.0, 2.0]))
+    records, key = records_of(node), b"o\0\0\0\0\0\0\x01\x02"
+    assert records[key] == b"\x01\n\x01*\x12\x01* \x05"
+    for letter, numbers in ((b"c", (1, 5, 9, 2)), (b"l", (1, 7, 7, 1)), (b"t", (1, 9, 300, 3))):
+        record = records[key + letter + b"\0\0"]
+        assert (record[0], zlib.decompress(record[1:])) == (1, np.array(numbers, "<i8").tobytes())
+
+
+def test_a_confirmation_clears_only_closed_marks_that_are_not_lacked():
+    node = Cluster()
+    node.commit(*(write([1, 2, 3], [1.0] * 3, sensor) for sensor in "abc"))
+    begin(node)
+    node.commit(write([NOW], [1.0], "a"))
+    node.commit(confirmation(node, series=[2], from_unix_nano=[3], reading_counts=[1], series_end=3))
+    assert listed(node) == [("a", NOW, NOW, 1), ("b", 3, 3, 1), ("c", 1, 3, 3)]
+    assert isinstance(node.refusal(confirmation(node, revision=2)), ConditionFailed)
+    node.commit(confirmation(node))
+    assert listed(node) == []
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"series": [1]},
+        {"series": [2, 1], "from_unix_nano": [0, 0], "reading_counts": [0, 0]},
+        {"series": [1], "from_unix_nano": [0], "reading_counts": [-1]},
+    ],
+)
+def test_a_confirmation_that_makes_no_sense_is_refused(fields):
+    node = Cluster()
+    begin(node)
+    operation = confirmation(node)
+    operation.change_forwarding.confirm_marks.confirmation.MergeFrom(ForwardConfirmation(**fields))
+    assert isinstance(node.refusal(operation), InvalidArgument)
+
+
+def test_only_selected_series_are_marked_in_any_spelling_and_a_new_one_begins_marked():
+    node = Cluster()
+    position = ForwardPosition(name="big", sensor="ku\u0308*")
+    begin(node, position)
+    node.commit(
+        write([TIME_MIN, TIME_MAX], [1.0] * 2, "küche"),
+        write([1], [1.0]),
+        write([1], [1.0], "küche", "m@1h.max"),
+    )
+    node.reopen()
+    assert listed(node, position) == [("küche", TIME_MIN, TIME_MIN, 1), ("küche", TIME_MAX, TIME_MAX, 1)]
+
+
+def test_a_drop_into_a_mark_is_counted_and_one_before_it_is_not():
+    node = Cluster()
+    node.commit(write([0], [1.0]))
+    begin(node)
+    node.commit(confirmation(node), write(list(range(100, 200, 10)), [1.0] * 10))
+    for before, count in ((100, 0), (131, 4), (1_000, 10)):
+        node.commit(drop_readings([("s", "m", before)]))
+        assert node.state.marks.find(id_of_name("big")).header.removed_count == count
+    assert listed(node) == []
+
+
+@pytest.mark.parametrize("seed", seeds(6, 60))
+def test_marks_depend_neither_on_folds_nor_on_restarts_nor_on_packing(seed, monkeypatch):
+    monkeypatch.setattr(series_table, "ROWS_PACKED_MIN", 1)
+    random, busy, calm = Random(seed), Cluster(), Cluster()
+    for node in (busy, calm):
+        begin(node)
+    for number in range(150):
+        sensor = random.choice("abc")
+        times = [
+            NOW + number - random.choice((0, random.randrange(400 * DAY_NS)))
+            for _ in range(random.choice((1, 3)))
+        ]
+        operation = random.choices(
+            (
+                write(times, [1.0] * len(times), sensor),
+                confirmation(busy),
+                delete_series(sensor, "m"),
+                drop_readings([(sensor, "m", times[0])]),
+            ),
+            (60, 1, 1, 1),
+        )[0]
+        for node in (busy, calm):
+            node.commit(operation)
+        busy.state.free_deleted_series()
+        if number % 13 == 0:
+            busy.reopen()
+    assert busy.hash() == calm.hash()
+    assert len(listed(busy)) <= 3 * (2 * marks.MARKS_PER_SERIES_MAX + 1)
+
+
+def test_an_abandoned_position_is_not_written_again_and_the_oldest_goes():
+    node = Cluster()
+    begin(node)
+    node.commit(write([1], [1.0]))
+    before = records_of(node)
+    node.commit(write([2, 3], [1.0, 1.0]))
+    assert records_of(node) == before
+    for number in range(limits.FORWARD_COMMAND_POSITIONS_MAX):
+        assert listed(node) == [("s", 1, 3, 3)]
+        begin(node, ForwardPosition(name=f"other{number}"))
+    with pytest.raises(NotFound):
+        listed(node)
+    assert before.keys().isdisjoint(records_of(node))
+
+
+def test_an_abandoned_listener_is_dropped(monkeypatch):
+    monkeypatch.setattr(table, "FOLDED_READINGS", 1)
+    monkeypatch.setattr(table, "LISTENER_ENTRIES_MAX", 1)
+    node = Cluster()
+    begin(node)
+    listed(node)
+    for is_kept in (True, False):
+        node.commit(write([1], [1.0]))
+        assert bool(node.state.marks.find(id_of_name("big")).listener) == is_kept
+
+
+def test_many_series_take_several_records():
+    node = Cluster()
+    begin(node)
+    node.commit(write_readings([columns([number], [1.0], f"s{number}") for number in range(5_000)]))
+    node.commit(confirmation(node))
+    node.reopen()
+    assert len(listed(node)) == 5_000
+    second = next(value for key, value in records_of(node).items() if key.endswith(b"c\0\x01"))
+    # The lowest bytes of the steps between the refs come first.
+    assert zlib.decompress(second[1:])[:905] == b"\x01" * 904 + b"\x10"
+
+
+def test_a_receiver_takes_over_the_marks_of_a_forward_and_they_go_with_its_position():
+    node = Cluster()
+    begin(node)
+    node.commit(write([1], [1.0]), Operation(put=PutKey(key="forward/big", value=b"head")))
+    node.commit(set_receiver(StoredReceiver("centre", "http://a/", position_id=7), adopt_key="forward/big"))
+    node.commit(confirmation(node))
+    node.commit(confirmation(node), delete_receiver("centre"))
+    assert (listed(node), listed(node, ForwardPosition(id=7))) == ([], [("s", 1, 1, 1)])
+    node.commit(set_receiver(StoredReceiver("centre", "http://a/", position_id=8)))
+    begin(node, ForwardPosition(id=8))
+    node.commit(delete_receiver("centre"))
+    assert node.state.marks.receivers_ids() == {7}
