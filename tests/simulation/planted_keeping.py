@@ -10,6 +10,9 @@ from appliance.replication.membership import divergence
 from appliance.replication.retention.eviction import Eviction
 from appliance.replication.retention.keeper import RetentionKeeper
 from appliance.state.corrections import CorrectionTable
+from appliance.state.forward.generation import Generation
+from appliance.state.forward.position import MarkedPosition
+from appliance.state.forward.table import MarkTable
 from appliance.state.retention.resting import RestingSeries
 from tests.simulation.bugs import Bug, Search
 from tests.simulation.keeping import scripts
@@ -65,7 +68,29 @@ def emptied_series_vanishes(patch: Patch) -> None:
     patch.setattr(RestingSeries, "remember", lambda *_: None)
 
 
+def late_readings_get_no_mark(patch: Patch) -> None:
+    """Mark only the readings that are newer than all others of their series."""
+    patch.setattr(Generation, "add", lambda *_: None)
+
+
+def confirmation_clears_all(patch: Patch) -> None:
+    """Clear also the closed marks that the receiver lacks."""
+    mutate(patch, MarkedPosition, "confirm", "np.hstack((lacked, self.closed[:, is_unjudged]))", "NO_MARKS")
+
+
+def drop_counts_no_loss(patch: Patch) -> None:
+    patch.setattr(MarkTable, "before_removal", lambda *_: None)
+
+
+def checkpoint_lacks_late_marks(patch: Patch) -> None:
+    mutate(patch, MarkTable, "_load", "stored.closed, stored.late", "stored.closed, NO_MARKS")
+
+
 BUGS: Final = (
+    Bug(late_readings_get_no_mark, scripts.values_change_while_the_leader_does, "not_forwarded"),
+    Bug(confirmation_clears_all, scripts.values_change_while_the_leader_does, "not_forwarded"),
+    Bug(drop_counts_no_loss, scripts.a_full_store_drops_what_the_receiver_lacks, "loss_not_counted"),
+    Bug(checkpoint_lacks_late_marks, scripts.a_house_that_forwards_is_restored, "not_forwarded"),
     Bug(emptied_series_vanishes, scripts.a_series_rests_while_a_follower_is_down, "series_lost"),
     Bug(
         deleted_correction_returns, scripts.a_single_node_restarts_after_corrections_and_deletes, "correction"

@@ -92,6 +92,9 @@ class Ledger(Checker):
         self._counts = counts
         self.index = 1
         self.owed: Content = defaultdict(dict)
+        self.dropped: tuple[tuple[SeriesKey, int], ...] = ()
+        """The series and the time of each reading that retention has taken."""
+
         self._policies: dict[tuple[str, str], Policy] = {}
         self.has_had_policy = False
         self._level = features.FIRST
@@ -180,6 +183,8 @@ class Ledger(Checker):
 
     def _forget(self, key: SeriesKey, times: list[int], reason: Reason) -> None:
         self.allow(reason, len(times))
+        if reason is not Reason.DELETE:
+            self.dropped += tuple((key, time_ns) for time_ns in times)
         for time_ns in times:
             del self.owed[key][time_ns]
 

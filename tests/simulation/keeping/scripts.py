@@ -12,8 +12,15 @@ from appliance.replication.options import DROP_OLDEST, REFUSE
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from tests.simulation.keeping.disks import FREE_BYTES_MIN
 from tests.simulation.keeping.old_image import OldImage
-from tests.simulation.keeping.owner import DIARY, RETIRED
-from tests.simulation.keeping.requests import AddCorrection, DeleteCorrection, DeleteSpan, SetPolicy, Store
+from tests.simulation.keeping.owner import DIARY, RETIRED, SERIES
+from tests.simulation.keeping.requests import (
+    AddCorrection,
+    DeleteCorrection,
+    DeleteSeries,
+    DeleteSpan,
+    SetPolicy,
+    Store,
+)
 from tests.simulation.keeping.world import KeepingWorld
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import NO_KINDS, calm, finish, follower_of
@@ -109,3 +116,56 @@ def a_series_rests_while_a_follower_is_down() -> None:
 def the_only_voter_starts_from_an_old_image() -> None:
     with house(2) as world:
         OldImage(world, random.Random(1)).play(starts_before=1, starts_after=1, writes_after=20)
+
+
+def values_change_while_the_leader_does() -> None:
+    """Overwrite forwarded readings, and import a deleted series again, while the receiver is away."""
+    with house(3) as world:
+        centre = world.forward()
+        times = [world.schedule.true_ns() - number * DAY_NS for number in range(5)]
+        for is_down in (False, True):
+            centre.receiver.is_down = is_down
+            world.ask(DeleteSeries(*SERIES[2][:2]))
+            world.ask(Store([world.owner.reading(series, time_ns) for series in SERIES for time_ns in times]))
+            for _ in range(4):
+                world.ask(Store([world.owner.reading(DIARY, world.schedule.true_ns())]))
+        world.run_for(3 * SECOND_NS)
+        leader = next(one for one in world.machines if one.process and one.process.core.engine.is_leader)
+        leader.crash()
+        world.run_for(6 * SECOND_NS)
+        finish(world)
+        assert world.counts["forwarder_starts"] > 1
+
+
+def a_full_store_drops_what_the_receiver_lacks() -> None:
+    with house(1, when_full=DROP_OLDEST) as world:
+        centre = world.forward(is_down=True)
+        world.ask(SetPolicy(Policy(*DIARY[:2], 365 * DAY_NS)))
+        world.run_for(8 * SECOND_NS)
+        assert not world.counts["absent_by_policy"], "the policy does not wait"
+        world.disks.leave_quota(0)
+        world.ask(Store([world.owner.reading(DIARY, world.schedule.true_ns())]))
+        world.run_until(lambda: world.counts["absent_by_policy"] > 0)
+        finish(world)
+        assert centre.lost_count == world.counts["dropped_unsent"] > 0
+
+
+def a_house_that_forwards_is_restored() -> None:
+    """Go back to an image whose readings were partly unsent, and write on."""
+    with house(1) as world:
+        (machine,) = world.machines
+        centre = world.forward()
+        world.run_for(15 * SECOND_NS)
+        centre.is_running = False
+        late_ns = world.schedule.true_ns() - 300 * DAY_NS
+        world.ask(Store([world.owner.reading(DIARY, late_ns)]))
+        world.checkpoint()
+        image, ledger = machine.disk.copy(), world.ledger.fork()
+        world.ask(Store([world.owner.reading(DIARY, late_ns)]))
+        world.check_forwarding()
+        machine.crash()
+        world.go_back_to(ledger)
+        machine.disk = image
+        world.restart(machine)
+        world.check_forwarding()
+        assert centre.receiver.repeated_count() == 0

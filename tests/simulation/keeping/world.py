@@ -2,7 +2,7 @@
 
 The course of a run: a calm start, in which the history is imported; the faults and the end of every world; and for one
 voter with a replica, the return of an old image (old_image.py). Three voters end with a disk that forgets while
-one is off (forgetful_majority.py).
+one is off (forgetful_majority.py). Half of the houses forward their readings (centre.py).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from tests.simulation.checkers.reference import Reference, signature
 from tests.simulation.failure import require
 from tests.simulation.faults import Faults
 from tests.simulation.history import History
+from tests.simulation.keeping.centre import Centre
 from tests.simulation.keeping.disks import FREE_BYTES_MIN, Disks
 from tests.simulation.keeping.faults import Temptations
 from tests.simulation.keeping.forgetful_majority import ForgetfulMajority
@@ -110,6 +111,7 @@ class KeepingWorld(World):
         self._left_behind: Machine | None = None
         """The replica, once the ledger follows another history than it has."""
 
+        self.centre: Centre | None = None
         self.faults = self._new_faults(has_meters=has_broker)
 
     def new_owner(
@@ -172,6 +174,8 @@ class KeepingWorld(World):
 
     def start(self) -> None:
         self.settle_in()
+        if self._rng("forwarding").random() < 0.5:
+            self.forward().has_faults = True
         rng = self._keeping_rng
         for _ in range(rng.choice((0, 1, 1, 2))):
             self.ask(self.owner.draw_policy())
@@ -205,6 +209,47 @@ class KeepingWorld(World):
         if self.home is not None:
             self.home.start()
 
+    def forward(self, *, is_down: bool = False) -> Centre:
+        """Switch `auto-forward` on, in a cluster at rest."""
+        centre = self.centre = Centre(self.schedule, self._rng("centre"), self._leader_of_ledger, self.counts)
+        centre.receiver.is_down = is_down
+        centre.switch_on()
+        self._rest(HEAL_NS_MAX)
+        centre.run()
+        return centre
+
+    def _leader_of_ledger(self) -> Process | None:
+        for machine in self.machines:
+            process = machine.process
+            is_up = process is not None and not process.is_paused and machine is not self._left_behind
+            if (
+                is_up
+                and process
+                and process.core.engine.is_leader
+                and _index_of(process) == self.ledger.index
+            ):
+                return process
+        return None
+
+    def heal(self) -> None:
+        if self.centre is not None:
+            # The cluster is to come to rest.
+            self.centre.is_running = False
+        super().heal()
+
+    def check_forwarding(self) -> None:
+        """Let the forwarder send all that waits, and judge the receiver by the ledger."""
+        if (centre := self.centre) is None:
+            return
+        centre.has_faults = centre.receiver.is_down = False
+        centre.run()
+        # A receiver that has crashed shows that only at the next request, which may be ten seconds away.
+        self.run_for(15 * SECOND_NS)
+        self.run_until(centre.is_idle, bound_ns=HEAL_NS_MAX)
+        centre.check(self.ledger)
+        centre.is_running = False
+        self._rest(HEAL_NS_MAX)
+
     def checkpoint(self) -> None:
         for machine in self.machines:
             assert machine.process is not None
@@ -226,8 +271,10 @@ class KeepingWorld(World):
 
     def check_end(self) -> None:
         super().check_end()
+        self.check_forwarding()
         if self.replica is not None:
             OldImage(self, self._rng("old image")).run()
+            self.check_forwarding()
         elif len(self.machines) == 3 and self.home is None:
             ForgetfulMajority(self, self._rng("forgetful majority")).run()
 
@@ -250,6 +297,10 @@ class KeepingWorld(World):
     def started(self, process: Process) -> None:
         super().started(process)
         self.disks.tell(process)
+
+
+def _index_of(process: Process) -> int:
+    return process.core.state.position.index
 
 
 def _level_of(machine: Machine) -> int:
