@@ -22,6 +22,7 @@ from typing import Final
 
 from benchmarks.harness import machine, packages
 from benchmarks.harness.checkouts import add_source_option, programs_of
+from benchmarks.harness.client import ClientFailed
 from benchmarks.harness.figures import FAST_DISK, SLOW_DISK
 from benchmarks.harness.installed import enter_own_network
 from benchmarks.loads import versions, writing
@@ -53,7 +54,12 @@ def measure_writes(run: versions.Run, disk: str) -> None:
         measure_sensors(run, systems, versions.on_disk(disk, SENSOR_LOADS[disk]), MESSAGES_S, rounds)
         # Bulk and the fleet come last, because the systems go on to store them during the others' turns.
         run.write(systems, versions.on_disk(disk, BARE_LOADS[disk]), versions.WRITE_S, rounds, first_place=3)
-        measure_sensors(run, systems, versions.on_disk(disk, ONCE_LOADS[disk]), FLEET_S, 1)
+        for system in systems:
+            try:
+                measure_sensors(run, [system], versions.on_disk(disk, ONCE_LOADS[disk]), FLEET_S, 1)
+            except ClientFailed as failure:
+                # To fail under such a load is a result, which the tables show as an empty cell.
+                print(f"benchmark: {failure}", file=sys.stderr)
 
 
 def measure_sensors(

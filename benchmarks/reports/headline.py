@@ -87,12 +87,12 @@ def parts(run: Mapping[str, Any], figures: Figures) -> dict[str, str]:
     """Return the text for each marked part of the pages that this run fills."""
     beside_etcd = Figures(
         {
-            key: {name: values[name] for name in (OURS, "etcd")}
+            key: {name: values[name] for name in (OURS, "etcd") if name in values}
             for key, values in figures.values.items()
             if key in SHORT
         }
     )
-    rounds = max(len(values[OURS]) for values in beside_etcd.values.values())
+    rounds = max(len(values.get(OURS, ())) for values in beside_etcd.values.values())
     machine = run["machine"].partition(",")[0]
     method = (
         f"These are medians of {rounds} rounds, with their ranges. Three nodes with TLS share one machine: "

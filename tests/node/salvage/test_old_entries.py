@@ -16,6 +16,7 @@ from appliance.state import StateMachine
 from appliance.state.operations import encode_command, raise_feature_level
 from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.state.settings.operations import name_serving, set_broker
+from appliance.state.write_operations import gather
 from appliance.storage.overlay import Overlay
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR, placeholder
@@ -29,7 +30,7 @@ from tests.state.broker import changes as broker
 from tests.state.fakes import NOW, FakeReader, write
 from tests.state.releases import replay as release
 from tests.state.releases.recordings import OLDER_LEVELS, recorded
-from tests.state.single_numbers import one_operation
+from tests.state.single_numbers import one_number, one_operation
 
 pytestmark = pytest.mark.slow
 
@@ -130,3 +131,8 @@ def test_each_ref_of_a_recorded_history_has_its_name_of_the_release_or_a_placeho
             }
             for ref, found in zip(keys, replay._find_keys(list(keys)), strict=True):
                 assert found in (keys[ref], key_of(*placeholder(ref)))
+
+
+def test_gathered_writes_do_not_go_to_another_series_once_refs_are_in_doubt() -> None:
+    gathered = gather([one_number(series_id(2), time, 0) for time in (5, 6)])
+    assert latest_times(replayed(log_of(*SHIFTED, gathered))) == {"a": 3, "b": 4, PLACEHOLDER_SENSOR: 6}
