@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from appliance.util.batched import batched
 from benchmarks.harness import machine
@@ -63,14 +63,15 @@ def stored_keys(system: System) -> Iterator[Callable[[], bytes]]:
         put_path, list_path = "/raftberry.v1.KeyValueService/Put", "/raftberry.v1.KeyValueService/List"
         request = ListRequest(prefix="site/").SerializeToString()
     with channel:
-        put = channel.unary_unary(put_path, PutRequest.SerializeToString)
+        put: Any = channel.unary_unary(put_path, PutRequest.SerializeToString)
         requests = (
             PutRequest(key=f"site/device{number:05}/config", value=64 * b"v") for number in range(KEYS)
         )
         for some in batched(requests, PUTS_IN_FLIGHT):
             for call in [put.future(each, TIMEOUT_S, metadata) for each in some]:
                 call.result()
-        yield lambda: b"".join(channel.unary_stream(list_path)(request, TIMEOUT_S, metadata))
+        list_keys: Callable[..., Iterator[bytes]] = channel.unary_stream(list_path)
+        yield lambda: b"".join(list_keys(request, TIMEOUT_S, metadata))
 
 
 def measure_list(figures: Figures, system: System, list_keys: Callable[[], bytes]) -> None:

@@ -91,7 +91,8 @@ class PayloadForms:
         """Read a message by the cached form of its topic. Return None if it needs the full parser."""
         if len(topic) + len(payload) > MESSAGE_BYTES_MAX:
             return None
-        undated, time_ns, unusable_times = payload, None, {}
+        undated, time_ns = payload, None
+        unusable_times: dict[str, str] = {}
         if dated := _TIME_TEXT.search(payload):
             time_ns, _, unusable_times, ahead_ns = own_time({dated[1].decode(): dated[2].decode()}, now_ns)
             if ahead_ns is not None or (time_ns is None and not unusable_times):
