@@ -66,7 +66,8 @@ class Position:
         """The readings that were listed since the last confirmation."""
 
         self._owed_count = 0
-        self._has_drained = False
+        self._hurried_count = 0
+        """Those of the owed confirmations that clear a part of a backlog."""
 
     def add_marks(self, start_ns: int | None, *, is_new: bool) -> None:
         request = forward_marks_pb2.AddMarksRequest(
@@ -114,7 +115,8 @@ class Position:
     def note_progress(self, *, is_backlog: bool = False) -> None:
         """Record that the cluster's marks or totals are behind."""
         self._owed_count = GENERATIONS
-        self._has_drained |= is_backlog
+        if is_backlog:
+            self._hurried_count = GENERATIONS
 
     @property
     def is_behind(self) -> bool:
@@ -127,7 +129,7 @@ class Position:
             return 0
         if elapsed_s >= QUIET_INTERVAL_S:
             return self._owed_count
-        if self._has_drained:
+        if self._hurried_count:
             age_s = self._confirmed_s - self._began_s
             return int(elapsed_s >= min(max(age_s / 2, DRAIN_INTERVAL_S_MIN), DRAIN_INTERVAL_S_MAX))
         entries = self._head.index - self._head.revision + self._reading_count // READINGS_PER_ENTRY
@@ -159,4 +161,4 @@ class Position:
             self._size_bytes = self._connection.call(CONFIRM_MARKS, request).size_bytes
             self._reading_count = 0
             self._owed_count = max(self._owed_count - 1, 0)
-            self._has_drained &= self._owed_count > 0
+            self._hurried_count = max(self._hurried_count - 1, 0)

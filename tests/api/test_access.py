@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from itertools import product
 from typing import Any
 from unittest.mock import Mock, patch
 
@@ -23,11 +24,14 @@ from appliance.node.access.lock_tokens import LIFETIME_S, LockTokens
 from appliance.node.access.tokens import hash_token
 from appliance.replication.status import Problem, with_problems
 from appliance.rpc.methods import (
+    ADD_MARKS,
+    CONFIRM_MARKS,
     CREATE_TOKEN,
     DELETE_SERIES,
     GET_STATUS,
     LIST,
     LIST_ENDPOINTS,
+    LIST_MARKS,
     METHODS,
     REPORT_FORWARD,
     REVOKE_TOKEN,
@@ -325,3 +329,21 @@ async def test_a_forward_reports_by_the_right_to_its_position(
         assert await call.read() is not aio.EOF
     else:
         assert await call.code() is code
+
+
+async def test_marks_need_the_right_to_the_position_and_show_only_readable_series(
+    node: MemoryNode, secured: Api
+) -> None:
+    token = CreateToken(
+        name="uplink", hash=hash_token("uplink"), read=("hall/*",), key_write=("forward/mine",)
+    )
+    await node.commit(command_pb2.Operation(create_token=token))
+    for sensor in ("hall", "safe"):
+        await secured.using("operator").call(WRITE, readings=readings(sensor))
+    uplink = secured.using("uplink")
+    for method, position in product((ADD_MARKS, LIST_MARKS, CONFIRM_MARKS), ({"name": "other"}, {"id": 1})):
+        call = uplink.stream(method, position=position)
+        assert await call.code() is grpc.StatusCode.PERMISSION_DENIED
+    await uplink.call(ADD_MARKS, position={"name": "mine"}, is_new=True)
+    listing = await uplink.stream(LIST_MARKS, position={"name": "mine"}).read()
+    assert [mark.sensor for mark in listing.marks] == ["hall"]

@@ -229,6 +229,17 @@ def test_the_position_adds_few_commits_and_none_to_an_idle_cluster(is_down, ever
     assert world.calls.commit_count == before
 
 
+def test_confirmations_are_rare_again_after_an_outage():
+    world = started()
+    world.receiver.is_down = True
+    write_for(world, 120, every_s=20)
+    world.receiver.is_down = False
+    write_for(world, 600, every_s=20)
+    before = world.calls.commit_count
+    write_for(world, 2_000, every_s=20)
+    assert world.calls.commit_count - before <= 2
+
+
 def test_an_outage_writes_nothing_once_the_sent_readings_are_confirmed():
     world = started()
     world.receiver.is_down = True

@@ -131,7 +131,7 @@ async def test_a_flapping_link_is_stored_no_more_often_than_figures_until_it_has
     assert count_stores(int(NEWS_AFTER_S), is_failing=lambda _: False) == 1
 
 
-@pytest.mark.parametrize("news", [{"is_failing": True}, {"lost_count": 1}])
+@pytest.mark.parametrize("news", [{"is_failing": True}, {"refused_count": 1}])
 async def test_the_first_news_under_a_leader_is_stored_soon_after_hours_of_figures(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch, news: dict
 ) -> None:

@@ -62,8 +62,8 @@ def confirm_marks(table: MarkTable, request: forward_marks_pb2.ConfirmMarksReque
 
     A state that is behind has another revision or more closed marks, so it leaves out nothing that matters.
     """
+    check_confirmation(request.confirmation)
     confirmation = copy_of(request.confirmation)
-    check_confirmation(confirmation)
     position = _find(table, request.position)
     if confirmation.series and confirmation.revision == position.header.revision:
         fields = confirmation.series, confirmation.from_unix_nano, confirmation.reading_counts

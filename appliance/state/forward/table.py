@@ -14,7 +14,6 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound
-from appliance.forwarding import ForwardStatus
 from appliance.limits import FORWARD_COMMAND_POSITIONS_MAX, FORWARD_CONFIRMED_SERIES_MAX
 from appliance.names.globs import check_pattern
 from appliance.state.forward import marks
@@ -167,8 +166,9 @@ def _capture_of(position_id: int, position: MarkedPosition) -> PositionCapture:
 
 
 def check_confirmation(confirmation: ForwardConfirmation) -> None:
-    """Raise InvalidArgument unless it has sorted series, with a time and a count for each."""
-    ForwardStatus.of(confirmation.totals)
+    """Raise InvalidArgument unless it has sorted series, with a time and a count for each, and no text."""
+    if confirmation.totals.refused_series or confirmation.totals.cause:
+        raise InvalidArgument("totals", "they have only counts and times")
     count = len(confirmation.series)
     if (
         not count

@@ -83,6 +83,7 @@ def test_a_confirmation_clears_only_closed_marks_that_are_not_lacked():
     "fields",
     [
         {"series": [1]},
+        {"totals": {"cause": "text"}},
         {"series": [2, 1], "from_unix_nano": [0, 0], "reading_counts": [0, 0]},
         {"series": [1], "from_unix_nano": [0], "reading_counts": [-1]},
     ],
