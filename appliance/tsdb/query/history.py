@@ -176,6 +176,17 @@ class Part(Struct, frozen=True, eq=False):
         return found
 
     @property
+    def holes(self) -> list[range]:
+        """The spans of windows that lack readings, because no policy had the roll-up when these were dropped."""
+        minima = self.stored("min")
+        recorded = minima.view.roll_up.rolled_from if minima and minima.view.roll_up else ()
+        windows = self.roll_up.windows
+        return [
+            range(windows.begin_of(start), windows.end_of(end - 1))
+            for (_, start), (_, end) in zip(recorded[::2], recorded[1::2], strict=False)
+        ]
+
+    @property
     def stored_until(self) -> int:
         """The end of the roll-up's last window."""
         return min(self.roll_up.windows.end_of(self.maxima.view.last_time), TIME_MAX)
@@ -313,6 +324,10 @@ class History:
                 since = source.view.first_time if is_restored else dropped_before
                 kept_from = int(source.first_from(since, 1).times.max(initial=since))
                 caveats.add_span(Reason.DROPPED, start, min(kept_from, end))
+        for part in self.parts:
+            for hole in part.holes:
+                if (start := max(hole.start, part.start)) < (end := min(hole.stop, part.end)):
+                    caveats.add_span(Reason.DROPPED, start, end)
 
     def spans(self, first: int, last: int) -> Iterator[tuple[Part | None, int, int]]:
         """Split first <= time <= last by source. Yield (part, first, last), with None where the readings are used."""

@@ -74,7 +74,12 @@ class Coverage:
                 replace(whole, start=gap.start, end=gap.stop) for gap in _within(gaps, counts.first_time, end)
             ]
             complete_from = windows.end_of(max(counts.first_time, _lacks_before(whole, counts)) - 1)
-            gaps = _within(gaps, TIME_MIN, complete_from) + _within(gaps, max(complete_from, end), TIME_MAX)
+            lacking = [
+                range(TIME_MIN, complete_from),
+                *_within(whole.holes, complete_from, end),
+                range(max(complete_from, end), TIME_MAX),
+            ]
+            gaps = [gap for span in lacking for gap in _within(gaps, span.start, span.stop)]
         self.missing += _within(gaps, TIME_MIN, dropped_before)
 
     def _cuts(self, whole: Part, dropped: range) -> tuple[bool, int]:
