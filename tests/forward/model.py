@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from typing import Any
 
 from appliance import errors
-from appliance.forward.delivery import deliver
+from appliance.forward.delivery import Outcome, deliver
 from appliance.forward.forwarding import Forwarding, Options
 from appliance.forward.lines import Dialect, LineFormat
 from appliance.forward.position import Position
@@ -42,7 +43,7 @@ class Killed(BaseException):
 class StateCalls(Source):
     """Answers a forwarder from a state machine. It stands in for `Source` and for the connection of `Position`."""
 
-    def __init__(self, node, commit):
+    def __init__(self, node: Callable[[], Any], commit: Callable[[Any], None]) -> None:
         """node: returns a state and its store. commit: takes an operation."""
         self._node = node
         self._commit = commit
@@ -106,7 +107,7 @@ def _message(key, values):
 class ModelReceiver:
     """Stands in for `ReceiverConnection`. Unless it syncs first, a crash loses its last lines."""
 
-    def __init__(self, now_s, *, syncs_first):
+    def __init__(self, now_s: Callable[[], float], *, syncs_first: bool) -> None:
         self._now_s = now_s
         self.syncs_first = syncs_first
         self.break_count = self.request_count = 0
@@ -121,7 +122,7 @@ class ModelReceiver:
     def cut(self):
         self._is_cut = True
 
-    def crash(self):
+    def crash(self) -> None:
         self.cut()
         if not self.syncs_first:
             self.taken = [(at_s, line) for at_s, line in self.taken if at_s + FLUSH_S <= self._now_s()]
@@ -148,11 +149,11 @@ class ModelReceiver:
             raise Refused(Failure(Cause.REFUSES_LINES, 400), "wrong type")
         self.taken += [(now_s, line) for line in lines]
 
-    def repeated_count(self):
+    def repeated_count(self) -> int:
         return len(self.taken) - len(Counter(line for _, line in self.taken))
 
-    def series(self):
-        found = {}
+    def series(self) -> dict[tuple[str, str, bool], dict[int, float | str]]:
+        found: dict[tuple[str, str, bool], dict[int, float | str]] = {}
         for _, line in self.taken:
             name, field, time = line.split(" ")
             metric, sensor = name.split(",sensor=")
@@ -167,18 +168,26 @@ class ModelReceiver:
 class ModelProcess:
     """At most one forwarder between a state and a receiver."""
 
-    def __init__(self, calls, now_s, *, syncs_first, asked=BIG):
+    def __init__(
+        self,
+        calls: StateCalls,
+        now_s: Callable[[], float],
+        *,
+        syncs_first: bool,
+        asked: ForwardPosition = BIG,
+    ) -> None:
         self.calls = calls
         self._now_s = now_s
         self._asked = asked
         self.receiver = ModelReceiver(now_s, syncs_first=syncs_first)
-        self.said = []
-        self.forwarding = self._answer = None
+        self.said: list[str] = []
+        self.forwarding: Forwarding | None = None
+        self._answer: tuple[Future[Outcome], Outcome] | None = None
 
     def time_ns(self):
         return BEGIN_NS + int(self._now_s() * SECOND)
 
-    def start(self, **options):
+    def start(self, **options: Any) -> None:
         self.kill()
         position = Position(self.calls, self._asked, self._now_s())
         try:
@@ -207,7 +216,7 @@ class ModelProcess:
     def kill(self):
         self.forwarding = self._answer = None
 
-    def step(self):
+    def step(self) -> float:
         """Let the forwarder work, and return the seconds for which it then waits."""
         if self._answer and self._answer[1].ended_s <= self._now_s():
             (done, outcome), self._answer = self._answer, None
