@@ -242,6 +242,42 @@ def test_a_writer_goes_on_at_a_healthy_node(ports, fault):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("late", ["lookup", "reset"])
+def test_a_request_that_a_writer_has_given_up_is_not_sent_later(ports, monkeypatch, late):
+    """It would replace a value that the program has corrected meanwhile."""
+    first, second, may_answer = ports
+    del first.take
+    connect, hung = base._Node._connect, []
+    first.ready = lambda: 503 if hung else 200
+
+    def look_up(node):
+        if node.address == first.server_address:
+            hung.append(threading.current_thread())
+            may_answer.wait()
+        return connect(node)
+
+    def restart(_):
+        del first.take
+        hung.extend(one for one in threading.enumerate() if one.name == "raftberry-request")
+        may_answer.wait()
+        raise ConnectionResetError
+
+    if late == "lookup":
+        monkeypatch.setattr(base._Node, "_connect", look_up)
+    with base.Writer([first.address, second.address], spool=None) as writer:
+        if late == "reset":
+            writer.write("valve", bar=1)
+            assert writer.flush(LONG_S)
+            first.take = restart
+        writer.write("pump", bar=1)
+        assert writer.flush(LONG_S)
+        may_answer.set()
+        for thread in hung:
+            thread.join()
+    assert [any("pump" in line for line in one.lines) for one in (first, second)] == [False, True]
+
+
+@pytest.mark.slow
 def test_a_writer_stays_with_a_slow_disk_and_checks_only_while_a_write_is_late(ports, monkeypatch):
     first, second, may_answer = ports
     monkeypatch.setattr(base, "ANSWER_S", LONG_S)
