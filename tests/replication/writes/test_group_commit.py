@@ -246,3 +246,14 @@ def test_neither_an_alarm_nor_an_idle_cluster_waits_for_the_sensors_of_the_last_
     house.read(node, "freezer", value)
     house.made.settle()
     assert ("freezer" not in house.took_ms) == waits
+
+
+@pytest.mark.parametrize("operation", [put(), delete_key(b"k")])
+def test_a_key_does_not_wait_for_slow_sensors_on_a_fast_disk(house, node, operation):
+    house.made.run_for(200)
+    for number in range(3):
+        house.read(node, f"s{number}")
+    house.made.settle()
+    house.submit(node, "program", operation)
+    house.made.run_for(100)
+    assert house.took_ms["program"][0] <= AT_ONCE_MS
