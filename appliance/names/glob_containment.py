@@ -42,7 +42,7 @@ def contains(outer: str, inner: str) -> bool:
 
 
 def plainly(glob: str) -> str:
-    """Return a glob without its brackets around single characters, for a search by literal prefixes."""
+    """Return a glob without its brackets around single characters, for a search by literals."""
     return "".join(_positions(glob))
 
 

@@ -128,7 +128,7 @@ class PolicyIndex:
     def containing(self, policy: Policy) -> Iterator[Policy]:
         """Yield the policies to which this one is an exception, in no order."""
         for sensor in {policy.sensor, split_twin(policy.sensor)[0]}:
-            found = self._index.with_prefixes_of(plainly(sensor), plainly(policy.metric))
+            found = self._index.with_literals_of(plainly(sensor), plainly(policy.metric))
             yield from (other for other in found if other.gives_way_to(policy))
 
     def decide(self, sensor: str, metric: str) -> Decision:
