@@ -7,10 +7,12 @@ import random
 import pytest
 
 from appliance.errors import Quarantined
+from appliance.ingest import series_lookup
 from appliance.names.origins import FieldType, Origin
 from appliance.names.sites import FROM_HEADER, Site
 from appliance.names.twins import twin_of
 from appliance.node.span_deletes import delete_span
+from appliance.state.settings.writers import WriterTable
 from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.encoding.chunks import Span
 from tests.ingest.line_port import THEN, LinePort
@@ -163,3 +165,19 @@ async def test_a_second_database_meets_the_newest_reading_without_a_query(port, 
         await write(port, "balcony", {10: value})
     assert await read(port, "roof") == {0: 7, 10: 1}
     assert (await read(port, "balcony"))[10] == value
+
+
+async def test_the_first_own_readings_after_many_takeovers_are_applied_in_several_operations(
+    port, monkeypatch
+):
+    async def write_all(database, time):
+        body = "\n".join(f"m,host=s{number} w=1 {THEN + time}" for number in range(6))
+        assert (await port.write(body, f"/write?db={database}")).status_code == 204
+
+    await write_all("roof", 0)
+    await write_all("renamed", 0)
+    counts, take = [], WriterTable.take
+    monkeypatch.setattr(WriterTable, "take", lambda *given: counts.append(len(given[-1])) or take(*given))
+    monkeypatch.setattr(series_lookup, "NAMED_SERIES_MAX", 2)
+    await write_all("renamed", 10)
+    assert counts == [2, 2, 2]
