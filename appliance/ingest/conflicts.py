@@ -10,7 +10,6 @@ thread only.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
@@ -28,7 +27,7 @@ from appliance.names.origin_sets import unpack
 from appliance.names.twins import is_site, twin_of
 from appliance.node.span_deletes import delete_moved
 from appliance.node.standby import AnyNode
-from appliance.node.together import SERIES_AT_ONCE, for_each
+from appliance.node.together import SERIES_AT_ONCE, all_of, for_each
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.settings.writers import Obstacle, mover_name
@@ -111,11 +110,12 @@ class Conflicts:
         return np.concatenate(repeated)
 
     async def _commit_repeats(self) -> None:
+        async def commit(change: ChangeHandovers) -> None:
+            with suppress(ConditionFailed):
+                await self._commit(change, ChangeHandovers.REPEAT, self._writer.name)
+
         repeats, self._repeats = self._repeats, []
-        commits = (self._commit(change, ChangeHandovers.REPEAT, self._writer.name) for change in repeats)
-        for error in await asyncio.gather(*commits, return_exceptions=True):
-            if error is not None and not isinstance(error, ConditionFailed):
-                raise error
+        await all_of(map(commit, repeats))
 
     async def _resolve_series(self, ref: int, batch: Batch, at: Column) -> Column:
         """Resolve the conflict of the batch's readings at `at`. Return the positions of those that are stored."""
