@@ -1,6 +1,6 @@
 """Gives a window the plain mean of its readings if bursts fill most of its time.
 
-Weights by time would give a burst's last sample the whole pause after it. A stream without pauses is left to the
+Weights by time would give a burst's last sample the whole pause after it. A stream with rare pauses is left to the
 weights, and so are slow readings, which a few bursts would drown in a plain mean.
 
 Invariant: the choice depends on the readings in and next to the window, not on the range of the query. Any thread, one
@@ -39,6 +39,9 @@ TIMER_JITTER: Final = 0.1
 JUDGED_READINGS: Final = 512
 """The fewest readings of a row with long intervals that is judged as a whole. Its ends tell too little of fewer."""
 
+PAUSED_SHARE_MAX: Final = 0.001
+"""The share of a stream's time that its pauses may give to wrong readings. A plain mean errs if the rate changes."""
+
 _SLOW_CLOSING_NS: Final = BURST_INTERVALS * STREAM_NS
 
 
@@ -73,12 +76,17 @@ class _Windows(NamedTuple):
     """The time of quick readings and of the pauses after bursts, less that of slow readings."""
 
     longest_ns: Lengths
+    """The longest interval below STREAM_NS."""
+
+    paused_ns: Floats
+    """The time that weights would get wrong at the longer ones: all of it, or at most STREAM_NS if it has no weight."""
+
     follows_pause: Mask
     """Whether the empty windows before it lie in a pause after a burst."""
 
     @property
     def are_plain(self) -> Mask:
-        has_pause = (self.longest_ns >= STREAM_NS) | (
+        has_pause = (self.paused_ns > PAUSED_SHARE_MAX * self.leads_ns) | (
             self.longest_ns * self.counts.astype(np.float64) > OUTAGE_FACTOR * self.leads_ns
         )
         are_plain: Mask = (self.leads_ns > 0) & has_pause
@@ -162,7 +170,9 @@ class PlainMeans:
         # A stream ends too. So the silence after a series shows no bursts, and matters only if it has weight.
         if signs[0] == 0 and items.begins.item(0) > self._readings.view.last_time:
             return
-        leads_ns, longest_ns = intervals_ns * signs, intervals_ns.copy()
+        is_long = intervals_ns >= STREAM_NS
+        leads_ns, longest_ns = intervals_ns * signs, np.where(is_long, 0, intervals_ns)
+        paused_ns = np.where(is_long, np.maximum(np.abs(leads_ns), STREAM_NS), 0)
 
         # The interval before a window's first item may begin in an earlier window. Each gets its own part.
         numbering = self._numbering
@@ -174,11 +184,14 @@ class PlainMeans:
         entered = np.where(crosses, numbering.starts(numbers), lows)
         left = np.where(crosses, numbering.starts(np.minimum(earlier + np.uint64(1), numbers)), lows)
         leads_ns[firsts] = (highs - entered).view(np.uint64) * signs[firsts]
-        is_pause = (signs[firsts] > 0) & (intervals_ns[firsts] >= STREAM_NS)
+        is_pause = (signs[firsts] > 0) & is_long[firsts]
+        crossing = longest_ns[firsts], paused_ns[firsts]
         self.begins_in_pause |= bool(is_pause[0] and previous[0] < self._first < items.begins[0])
         if rows := piece.rows:
             leads_ns[at_rows] += (rows.lengths_ns - rows.pause_ns) * np.where(_are_sampled(rows), 1.0, -1.0)
-            longest_ns[at_rows] = np.maximum(longest_ns[at_rows], rows.longest_ns)
+            has_pause = rows.longest_ns >= STREAM_NS
+            longest_ns[at_rows] = np.maximum(longest_ns[at_rows], np.where(has_pause, 0, rows.longest_ns))
+            paused_ns[at_rows] += np.where(has_pause, _paused_ns(rows), 0)
         nothing = np.zeros(len(firsts), np.int64)
         self._parts += [
             _Windows(
@@ -186,7 +199,7 @@ class PlainMeans:
                 nothing,
                 nothing.view(np.float64),
                 (left - lows).view(np.uint64) * signs[firsts],
-                intervals_ns[firsts],
+                *crossing,
                 nothing > 0,
             ),
             _Windows(
@@ -195,6 +208,7 @@ class PlainMeans:
                 _sums(items.sums, firsts),
                 np.add.reduceat(leads_ns, firsts),
                 np.maximum.reduceat(longest_ns, firsts),
+                np.add.reduceat(paused_ns, firsts),
                 is_pause & crosses,
             ),
         ]
@@ -342,6 +356,14 @@ def _closings_ns(rows: Summaries) -> Lengths:
     return np.where(is_old, np.where(is_large, estimates_ns, rows.lengths_ns), rows.closing_ns)
 
 
+def _paused_ns(rows: Summaries) -> Floats:
+    """Estimate `paused_ns` for rows with a long interval. A row may hide more of them, so alone it is no stream."""
+    weightless_ns = np.ceil(rows.pause_ns / np.maximum(rows.longest_ns, 1)) * STREAM_NS
+    known_ns = np.where(rows.pause_ns > 0, weightless_ns, rows.longest_ns)
+    paused_ns: Floats = np.maximum(known_ns, 2 * PAUSED_SHARE_MAX * (rows.lengths_ns - rows.pause_ns))
+    return paused_ns
+
+
 def _paces_ns(rows: Summaries) -> Floats:
     """Return the usual interval at the quicker end of each large row."""
     closings_ns = _closings_ns(rows) / BURST_INTERVALS
@@ -410,5 +432,6 @@ def _merged(parts: list[_Windows]) -> _Windows:
         _sums(joined.sums[order], firsts),
         np.add.reduceat(joined.leads_ns[order], firsts),
         np.maximum.reduceat(joined.longest_ns[order], firsts),
+        np.add.reduceat(joined.paused_ns[order], firsts),
         np.logical_or.reduceat(joined.follows_pause[order], firsts),
     )

@@ -240,6 +240,23 @@ def test_a_stream_keeps_its_weights_when_it_has_ended(step_ns: int, is_stored: b
         assert found[0].values.tolist() == pytest.approx([1.8], abs=0.001)
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("pause_s", [2, 60, 1_200])
+@pytest.mark.parametrize("paused_at_s", [360, 1_510])
+def test_a_stream_that_pauses_once_keeps_its_weights(paused_at_s: int, pause_s: int, is_stored: bool) -> None:
+    """It reads 9 at 100 Hz for a tenth of an hour, and 1 at 25 Hz for the rest."""
+    change, end = BEGIN + HOUR_NS // 10, BEGIN + HOUR_NS
+    times = np.append(np.arange(BEGIN, change, 10**7), np.arange(change, end, 4 * 10**7))
+    times = times[(times - BEGIN - paused_at_s * SECOND_NS).view(np.uint64) >= pause_s * SECOND_NS]
+    node = Cluster()
+    for batch in np.array_split(times, 30):
+        node.apply(write(batch, np.where(batch < change, 9.0, 1.0)))
+    if is_stored:
+        settle(node)
+    found = node.query(replace(CHART, start=BEGIN, end=end, step_ns=HOUR_NS, now=end))
+    assert found[0].values.tolist() == pytest.approx([1 + 8 * 360 / (3_600 - pause_s)], abs=0.01)
+
+
 def test_the_outage_of_bursts_with_short_pauses_is_marked_also_within_a_summary() -> None:
     times = bursts(200_000, 30, SECOND_NS // 2)
     times[99_990:] += 600 * SECOND_NS
