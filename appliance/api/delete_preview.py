@@ -76,37 +76,50 @@ async def check_cut_windows(node: AnyNode, deletes: list[Delete]) -> None:
 
     Such a window would go on counting the deleted readings, and it is all that is left of those outside the span.
     """
-    policies = node.state.retention.policies
     for sensor, metric, span in deletes:
         if span is None:
             continue
-        is_matched = matcher(metric)
-        wider, example = span, ""
-        async for counts in yielding(await whole_series_to_delete(node, sensor, metric)):
-            source, width = policies.rolled_from(counts.metric)
-            if not (width and is_matched(source) and figure_of(counts.metric) == "count"):
-                continue
-            windows = policies.zones.windows_of(width)
-            for begin in {windows.begin_of(end) for end in span if TIME_MIN < end < TIME_MAX}:
-                window = Span(max(begin, TIME_MIN), min(windows.end_of(begin), TIME_MAX) - 1)
-                if not span.covers(window) and await _would_keep_deleted(node, counts, source, window, span):
-                    wider = Span(min(wider.first, window.first), max(wider.last, window.last))
-                    example = f"{counts.sensor}/{source}"
-        if example:
-            bounds = [f"from {format_time(wider.first)}"] if wider.first < span.first else []
+        wider, example = await _widened(node, sensor, metric, span)
+        if wider == span:
+            continue
+        bounds = [f"from {format_time(wider.first)}"] if wider.first < span.first else []
+        if (await _widened(node, sensor, metric, wider))[0] == wider:
             bounds += [f"until {format_time(wider.last + 1)}"] if wider.last > span.last else []
-            raise ConditionFailed(
-                f"the span cuts a window of a roll-up of {example} whose readings were dropped, so the window would "
-                f"go on counting deleted ones: nothing was deleted; delete {' '.join(bounds)}, or hide the window "
-                "with a correction"
-            )
+            advice = f"delete {' '.join(bounds)}"
+        else:
+            # Weeks and months seldom share an edge, and hours and the days of some zones never do.
+            advice = ", but ".join([f"first delete the metric '{metric}@*' in this span", *bounds])
+        raise ConditionFailed(
+            f"the span cuts a window of a roll-up of {example} whose readings were dropped, so the window would "
+            f"go on counting deleted ones: nothing was deleted; {advice}, or hide the window with a correction"
+        )
+
+
+async def _widened(node: AnyNode, sensor: str, metric: str, span: Span) -> tuple[Span, str]:
+    """Extend a span over the cut windows that would go on counting its readings. Return it with one of their series."""
+    policies = node.state.retention.policies
+    is_matched = matcher(metric)
+    wider, example = span, ""
+    async for counts in yielding(await whole_series_to_delete(node, sensor, metric)):
+        source, width = policies.rolled_from(counts.metric)
+        if not (width and is_matched(source) and figure_of(counts.metric) == "count"):
+            continue
+        windows = policies.zones.windows_of(width)
+        for begin in {windows.begin_of(end) for end in span if TIME_MIN < end < TIME_MAX}:
+            window = Span(max(begin, TIME_MIN), min(windows.end_of(begin), TIME_MAX) - 1)
+            if not wider.covers(window) and await _would_keep_deleted(node, counts, source, window, span):
+                wider = Span(min(wider.first, window.first), max(wider.last, window.last))
+                example = f"{counts.sensor}/{source}"
+    return wider, example
 
 
 async def _would_keep_deleted(
     node: AnyNode, counts: SeriesInfo, source: str, window: Span, span: Span
 ) -> bool:
     """Return whether a stored window has lost readings, and may count some in `span`."""
-    if counts.value_type is TEXT_TYPE:
+    if counts.value_type is TEXT_TYPE or counts.first_time is None or counts.last_time is None:
+        return False
+    if not window.meets(counts.first_time, counts.last_time):
         return False
     whole = QuerySpec(counts.sensor, counts.metric, window.first, window.last + 1).raw()
     stored = await first_result(node, whole)
