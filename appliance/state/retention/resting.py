@@ -82,13 +82,22 @@ class RestingSeries:
                 times.append(known.dropped_before)
             if times:
                 vanished[sensor, source] = Remains(kind or FLOAT_KIND, max(times))
+        self.note_dropped(vanished)
+
+    def note_dropped(self, dropped: dict[Names, Remains]) -> None:
+        """Record that series lack their readings before a time. Add missing ones, as far as the limit has room."""
+        table = self._series
         room = table.limit.series_max - table.limit.counted(is_text=False)
         added: dict[SeriesKey, Remains] = {}
-        for names, remains in vanished.items():
-            if own := table.find(*names):
-                table.set_resting(own, remains.kind, remains.dropped_before)
-            elif len(added) < room:
-                added[key_of(*names)] = remains
+        for names, remains in dropped.items():
+            if (own := table.find(*names)) is None:
+                if len(added) < room:
+                    added[key_of(*names)] = remains
+            elif own.value_type is None:
+                table.set_resting(own, remains.kind, max(own.dropped_before, remains.dropped_before))
+            else:
+                table.begin_change(own)
+                own.dropped_before = max(own.dropped_before, remains.dropped_before)
         table.add_resting(added)
 
     def _source_of(self, key: SeriesKey) -> Names:

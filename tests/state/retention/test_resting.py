@@ -3,13 +3,14 @@
 import pytest
 
 from appliance import features
-from appliance.model import ValueType
+from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
 from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.tsdb.series.stats import NOTHING_DROPPED
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
 
@@ -106,3 +107,29 @@ def test_standard_deviations_do_not_use_up_the_limit_from_level_19_on(level, is_
         not node.state.retention.roll_up_obstacle(series, HOUR_NS, (*WINDOW, "count", "stddev"))
     ) == is_written
     assert (node.result(write([0], [1.0], "pool", "t@1h-Stddev.mean")).error is None) == is_written
+
+
+def import_maxima(node, sensor):
+    producer = IMPORT_PRODUCER_PREFIX + sensor.encode().hex().zfill(32)
+    node.commit(write([0, HOUR_NS], [3.0, 4.0], sensor, "t@1h.max", producer_id=producer, sequence=1))
+
+
+@pytest.mark.parametrize(
+    ("level", "first_time", "dropped_before"),
+    [
+        (features.OLDEST, DAY_NS, NOTHING_DROPPED),
+        (features.V0_9, None, 2 * HOUR_NS),
+        (features.V0_9, DAY_NS, 2 * HOUR_NS),
+        (features.V0_9, HOUR_NS + 5, HOUR_NS + 5),
+        (features.V0_9, HOUR_NS - 5, NOTHING_DROPPED),
+    ],
+)
+def test_imported_windows_before_the_first_reading_stand_for_dropped_ones(level, first_time, dropped_before):
+    node = Cluster(level=level)
+    if first_time:
+        node.commit(write([first_time], [1.0], "pool", "t"))
+    node.checkpoint()
+    import_maxima(node, "pool")
+    node.reopen()
+    assert node.state.find_series("pool", "t").dropped_before == dropped_before
+    assert node.hash() == node.hash_of_the_log()
