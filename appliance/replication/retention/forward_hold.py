@@ -29,8 +29,8 @@ class ForwardHold:
     def __init__(self, node: NodeParts, housekeeping: Housekeeping) -> None:
         self._node = node
         self._housekeeping = housekeeping
-        self.has_kept = False
-        """Whether a drop has been held back since the last release."""
+        self.may_have_kept = True
+        """Whether a drop may have been held back since the last release, also by an earlier leader."""
 
     def limit(self, series: Series, before: int) -> int:
         """Return the time, at most `before`, before which a policy may drop the readings of a series."""
@@ -38,7 +38,7 @@ class ForwardHold:
         needed_ns = min((self._needed_from(receiver, series) for receiver in receivers), default=TIME_MAX)
         if needed_ns >= before or self._is_space_short():
             return before
-        self.has_kept = True
+        self.may_have_kept = True
         return needed_ns
 
     def shortened(self, drop: Drop) -> Drop | None:
@@ -59,10 +59,10 @@ class ForwardHold:
 
     def take_release(self) -> bool:
         """Return, once, whether readings were kept that must go now, because a voter needs their space."""
-        self.has_kept = self.has_kept and bool(self._node.state.settings.forwarding.receivers)
-        if not (self.has_kept and self._is_space_short()):
+        self.may_have_kept = self.may_have_kept and bool(self._node.state.settings.forwarding.receivers)
+        if not (self.may_have_kept and self._is_space_short()):
             return False
-        self.has_kept = False
+        self.may_have_kept = False
         return True
 
     def add_report(self, sample: peer_pb2.ClockSample) -> None:

@@ -165,13 +165,16 @@ def test_a_store_that_fills_slowly_is_freed_although_the_forecast_trusts_the_pol
     assert 0.85 < fullest < 0.97
 
 
-def test_drop_oldest_drops_nothing_while_kept_readings_can_go(made: Cluster) -> None:
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_drop_oldest_drops_nothing_while_kept_readings_can_go(made: Cluster, is_restarted: bool) -> None:
     write_days(made, 400, 0, metric="precious")
     submit(made, made.leader, set_policy(Policy("*", "t", DAY_NS)))
     report(made)
     store(made, 60, 10 * DAY_NS, age_ns=2 * DAY_NS)
     assert ages_after_search(made)
-    made.leader.core.reconfigure(replace(OPTIONS, when_full=DROP_OLDEST, store_bytes_max=MIB * 2 // 3))
+    (member,) = made.machines
+    machine = made.restart(member) if is_restarted else made.leader
+    machine.core.reconfigure(replace(OPTIONS, when_full=DROP_OLDEST, store_bytes_max=MIB // 2))
     wait(made, 30)
     assert (ages_after_search(made), ages_after_search(made, "precious")) == ([], [400, 0])
 
