@@ -171,7 +171,10 @@ class Forwarding:
             self._confirm(due_count)
         elif is_collected:
             self._list()
-        elif not self._options.is_once:
+        elif self._options.is_once:
+            # A busy node soon forgets a listing whose run does not ask, and would then list the whole history again.
+            self._position.count()
+        else:
             self._unlisted_count = self._position.count()
         self._tidy_up()
         self._publish()

@@ -95,7 +95,7 @@ def continue_position(
         for span in spans:
             first, last = max(span.first, stored[0].first), min(span.last, stored[-1].last)
             if first <= last:
-                marks.add(key, Span(first, last, span.size))
+                marks.add(key, Span(first, last, span.size or _count_in(stored, first, last)))
     totals = named.totals if named else ForwardStatus()
     if lost_count:
         totals = replace(
@@ -163,9 +163,12 @@ def _uncounted(source: Source, counts: bytes, has_text: bool, check_stop: Callab
 
 def _dropped_count(unsent: list[Span], stored: list[Span]) -> int:
     """Estimate the unsent readings that lie before the stored ones."""
-    kept_from = stored[0].first if stored else TIME_MAX
+    return _count_in(unsent, TIME_MIN, (stored[0].first if stored else TIME_MAX) - 1)
+
+
+def _count_in(spans: list[Span], first: int, last: int) -> int:
+    """Estimate the readings between two times, as if those of each span were evenly spaced."""
+    overlaps = ((span, min(last, span.last) + 1 - max(first, span.first)) for span in spans)
     return sum(
-        -(-span.size * (min(kept_from, span.last + 1) - span.first) // (span.last + 1 - span.first))
-        for span in unsent
-        if span.first < kept_from
+        -(-span.size * length // (span.last + 1 - span.first)) for span, length in overlaps if length > 0
     )

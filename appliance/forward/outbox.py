@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection
 
 from msgspec import Struct
 
-from appliance.forward.marks import Marks, SeriesKey, Span
+from appliance.forward.marks import Marks, SeriesKey
 from appliance.forward.reader import MarkReader
 from appliance.forward.receipts import Receipts
-from appliance.forward.source import Source, key_of
+from appliance.forward.source import Source, key_of, span_of
 from raftberry.v1 import reading_pb2
 
 
@@ -40,8 +40,7 @@ class Outbox:
             return None
         marks = Marks()
         for one in readings:
-            times = one.time_unix_nano
-            marks.add(key_of(one), Span(times[0], times[-1], len(times)))
+            marks.add(key_of(one), span_of(one))
         self.batches.append(Batch(readings, marks))
         return self.batches[-1]
 

@@ -19,7 +19,7 @@ from typing import Final
 
 from appliance import errors
 from appliance.forward.marks import SMALL_READINGS_MAX, Marks, SeriesKey, Span
-from appliance.forward.source import Source, key_of, sliced
+from appliance.forward.source import Source, key_of, sliced, span_of
 from appliance.names.globs import matcher
 from raftberry.v1 import reading_pb2
 
@@ -102,8 +102,7 @@ class MarkReader:
         except BaseException:
             self.close()
             for readings in found:
-                times = readings.time_unix_nano
-                self._marks.add(key_of(readings), Span(times[0], times[-1], len(times)))
+                self._marks.add(key_of(readings), span_of(readings))
             raise
         return found
 

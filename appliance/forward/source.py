@@ -49,7 +49,7 @@ class Source:
         """Return the span of each selected series that has readings, with the count of all that were ever written."""
         selection = self.selection
         return [
-            ((one.sensor, one.metric, one.text), _span_of(one))
+            ((one.sensor, one.metric, one.text), _stored_span(one))
             for one in list_series(self._connection, selection.sensor, selection.metric)
             if one.reading_count and selection.has(one.metric)
         ]
@@ -114,6 +114,11 @@ def key_of(readings: reading_pb2.Readings) -> SeriesKey:
     return readings.sensor, readings.metric, bool(readings.text_value)
 
 
+def span_of(readings: reading_pb2.Readings) -> Span:
+    times = readings.time_unix_nano
+    return Span(times[0], times[-1], len(times))
+
+
 def sliced(readings: reading_pb2.Readings, start: int, end: int) -> reading_pb2.Readings:
     """Return the readings of a message from the place `start` up to `end`."""
     if start == 0 and end >= len(readings.time_unix_nano):
@@ -128,7 +133,7 @@ def sliced(readings: reading_pb2.Readings, start: int, end: int) -> reading_pb2.
     )
 
 
-def _span_of(series: reading_pb2.Series) -> Span:
+def _stored_span(series: reading_pb2.Series) -> Span:
     return Span(series.first_time_unix_nano, series.last_time_unix_nano, series.reading_count)
 
 

@@ -322,6 +322,17 @@ def test_a_restart_of_the_node_repeats_no_history():
     assert (world.has_arrived(), world.receiver.repeated_count()) == (True, 0)
 
 
+def test_a_single_run_on_a_busy_cluster_leaves_no_history_to_the_next(monkeypatch):
+    monkeypatch.setattr("appliance.state.forward.table.FOLDED_READINGS", 1)
+    monkeypatch.setattr("appliance.state.forward.table.LISTENER_ENTRIES_MAX", 5)
+    world = World()
+    world.receiver.lines_per_s = 1_000
+    history(world, PUMP, 15_000)
+    world.start(is_once=True)
+    write_for(world, 20, [DOOR])
+    assert (world.forwarding, world.first_marked(PUMP)) == (None, TIME_MAX)
+
+
 def test_a_second_process_ends_the_first():
     world = started()
     first = world.forwarding

@@ -9,6 +9,8 @@ from hashlib import blake2b
 
 import pytest
 
+from appliance.state.forward.marks import COUNT
+from appliance.state.forward.table import id_of_name
 from appliance.times.nanoseconds import HOUR_NS, TIME_MAX
 from tests.forward.receiver import line_receiver
 from tests.replication.harness import put
@@ -23,7 +25,7 @@ class House:
     """A node with two series, and a position that has sent them."""
 
     def __init__(self, served, command, receiver):
-        self.node, self._command, self._receiver = served, command, receiver
+        self.node, self.command, self.receiver = served, command, receiver
         for sensor in ("hall", "pump"):
             self.write(sensor, *TIMES)
         self.index = served.node.state.position.index
@@ -55,10 +57,10 @@ class House:
 
     def sent(self, *options):
         """Run once, and return the times that arrive of both series. A second run must send nothing."""
-        words = "forward", self._receiver.url, "--name", "big", "--once"
-        assert [self._command(*words, *more).status for more in (options, ())] == [0, 0]
+        words = "forward", self.receiver.url, "--name", "big", "--once"
+        assert [self.command(*words, *more).status for more in (options, ())] == [0, 0]
         assert sorted(self.node.node.state.keys("forward/big/parts/")) == []
-        lines = list(self._receiver.lines.elements())
+        lines = list(self.receiver.lines.elements())
         return [
             sorted(int(one.split()[-1]) for one in lines if f"={sensor} " in one)
             for sensor in ("hall", "pump")
@@ -77,6 +79,14 @@ def test_the_backlog_and_the_log_are_sent_and_no_history(house):
     house.store([[TIMES[5], TIMES[6], 2], [TIMES[98] + 1, TIME_MAX, 0]], after_index=1)
     house.write("hall", LATE, NEWER)
     assert house.sent() == [[LATE, NEWER], [TIMES[5], TIMES[6], TIMES[99]]]
+
+
+def test_a_span_without_an_end_gets_a_count_so_that_a_drop_into_it_is_reported(house):
+    house.store([[TIMES[50], TIME_MAX, 0]])
+    house.receiver.answer = lambda _: (400, "database is required")
+    assert house.command("forward", house.receiver.url, "--name", "big", "--once").status == 2
+    position = house.node.run(lambda: house.node.node.state.marks.find(id_of_name("big")))
+    assert position.closed[COUNT].tolist() == [50]
 
 
 def test_a_start_time_counts_too(house):
