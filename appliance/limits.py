@@ -318,7 +318,7 @@ FORWARD_OLD_POSITIONS_MAX: Final = 4
 """The positions that are kept of receivers which were switched off or replaced. The oldest goes first."""
 
 FORWARD_COMMAND_POSITIONS_MAX: Final = 16
-"""The positions of `forward`. The one that has not moved for the longest time goes first."""
+"""The positions of `forward`. The token that has the most loses the one that has rested longest."""
 
 FORWARD_CONFIRMED_SERIES_MAX: Final = 100_000
 """The series with waiting readings whose progress one confirmation of a forwarding can store."""

@@ -105,7 +105,8 @@ class ForwardMarkService(Service):
         self, request: forward_marks_pb2.AddMarksRequest, context: Context
     ) -> forward_marks_pb2.AddMarksResponse:
         _check_rights(request.position)
-        await self._node.commit(add_marks(request), deadline_ns=deadline_ns(context))
+        operation = add_marks(request, present_caller().label)
+        await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return forward_marks_pb2.AddMarksResponse()
 
     async def ListMarks(

@@ -11,9 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.state.forward import marks
-from appliance.state.forward.marks import NO_MARKS, Column, Marks
+from appliance.state.forward.marks import LAST, NO_MARKS, Column, Marks, Spans
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
 from appliance.tsdb.series.stats import KIND, LAST_TIME, READING_COUNT, REF, SeriesStats
 
@@ -71,14 +70,14 @@ class Generation:
     def tail_start(self, row: int) -> int:
         return int(self._tails[_FIRST, row])
 
-    def cut(self, rows: Column, span: Span) -> Marks:
-        """Take out and return the marks of readings that are about to be removed."""
+    def cut(self, rows: Column, spans: Spans) -> Marks:
+        """Take out and return the marks of removed readings. Each of these rows still has its last time."""
         stats, tails = self._stats.array, self._tails
-        hit = rows[(tails[_COUNT, rows] > 0) & (tails[_FIRST, rows] <= span.last)]
+        hit = rows[(tails[_COUNT, rows] > 0) & (tails[_FIRST, rows] <= spans[LAST])]
         self.add(self._tail_marks(hit))
         tails[:, hit] = _NO_TAIL
         tails[_AFTER, hit] = stats[LAST_TIME, hit]
-        self.late, taken = marks.cut(self.late, stats[REF, rows], span)
+        self.late, taken = marks.cut(self.late, spans)
         return taken
 
     def stored_tails(self, is_selected: NDArray[np.bool_]) -> Marks:

@@ -10,7 +10,7 @@ import numpy as np
 from appliance.errors import NotFound
 from appliance.names.spelling import spellings
 from appliance.state.forward.generation import Generation
-from appliance.state.forward.marks import COUNT, LAST, Column, Marks
+from appliance.state.forward.marks import COUNT, LAST, REF, Column, Marks
 from appliance.state.forward.position import Listener, Loss, MarkedPosition
 from appliance.state.forward.table import MarkTable, check_confirmation, id_of_name
 from appliance.state.record_format import copy_of
@@ -43,7 +43,7 @@ def _find(table: MarkTable, asked: ForwardPosition) -> MarkedPosition:
     return position
 
 
-def add_marks(request: forward_marks_pb2.AddMarksRequest) -> Operation:
+def add_marks(request: forward_marks_pb2.AddMarksRequest, caller: str = "") -> Operation:
     position = request.position
     sensors, metrics = _globs_of(position)
     change = forwarding_pb2.AddMarks(
@@ -54,7 +54,7 @@ def add_marks(request: forward_marks_pb2.AddMarksRequest) -> Operation:
         is_by_hand=not position.HasField("id"),
         start_unix_nano=request.start_unix_nano if request.HasField("start_unix_nano") else None,
     )
-    return Operation(change_forwarding=forwarding_pb2.ChangeForwarding(add_marks=change))
+    return Operation(change_forwarding=forwarding_pb2.ChangeForwarding(add_marks=change), caller=caller)
 
 
 def confirm_marks(table: MarkTable, request: forward_marks_pb2.ConfirmMarksRequest) -> Operation:
@@ -68,7 +68,7 @@ def confirm_marks(table: MarkTable, request: forward_marks_pb2.ConfirmMarksReque
     if confirmation.series and confirmation.revision == position.header.revision:
         fields = confirmation.series, confirmation.from_unix_nano, confirmation.reading_counts
         columns = np.array([field[:] for field in fields], np.int64)
-        places, is_named = find(position.closed[0], columns[0])
+        places, is_named = find(position.closed[REF], columns[0])
         needed = np.unique(places[is_named & (position.closed[LAST] >= columns[1, places])])
         for field, column in zip(fields, columns[:, needed].tolist(), strict=True):
             field[:] = column
@@ -102,7 +102,7 @@ def list_marks(
         return iter([first])
     position.listener = Listener(request.run_id, request.number, Generation(stats), index)
     # A salvage may have lost series.
-    rows, is_here = stats.rows_of(listed[0])
+    rows, is_here = stats.rows_of(listed[REF])
     return _responses(first, stats.keys, rows[is_here], listed[:, is_here], losses, is_visible)
 
 

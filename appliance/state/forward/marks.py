@@ -18,6 +18,9 @@ Column: TypeAlias = NDArray[np.int64]
 Marks: TypeAlias = NDArray[np.int64]
 """Four columns, sorted by the first two: a series' ref, a first and a last time, and the readings written there."""
 
+Spans: TypeAlias = NDArray[np.int64]
+"""The first three of these columns, with at most one span for each series."""
+
 REF, FIRST, LAST, COUNT = range(4)
 NO_MARKS: Final[Marks] = np.empty((4, 0), np.int64)
 
@@ -36,14 +39,23 @@ def marks_of(refs: Column, times: Column) -> Marks:
     return np.array([refs[starts], *ends, np.diff(starts, append=len(times))])
 
 
+def spans_of(refs: Column, span: Span) -> Spans:
+    return np.array([refs, np.full(len(refs), span.first), np.full(len(refs), span.last)])
+
+
+def _around(marks: Marks, refs: Column) -> list[Marks]:
+    """Split marks into those before some series, those from the first to the last of them, and those after."""
+    return np.hsplit(marks, marks[REF].searchsorted([refs.min(), refs.max() + 1]))
+
+
 def joined(marks: Marks, added: Marks) -> Marks:
     """Add marks that may be unsorted, and merge the nearest ones of each series that has too many."""
     if not added.size:
         return marks
-    is_touched = np.isin(marks[REF], added[REF])
-    merged = _merged(np.hstack((marks[:, is_touched], added)))
-    both = np.hstack((marks[:, ~is_touched], merged))
-    return both[:, both[REF].argsort(kind="stable")]
+    lower, near, higher = _around(marks, added[REF])
+    is_touched = np.isin(near[REF], added[REF])
+    both = np.hstack((near[:, ~is_touched], _merged(np.hstack((near[:, is_touched], added)))))
+    return np.hstack((lower, both[:, both[REF].argsort(kind="stable")], higher))
 
 
 def _merged(marks: Marks) -> Marks:
@@ -66,27 +78,32 @@ def _merged(marks: Marks) -> Marks:
     )
 
 
-def cut(marks: Marks, refs: Column, span: Span) -> tuple[Marks, Marks]:
-    """Take a span out of the marks of some series. Return what stays, and what was taken."""
-    is_hit = np.isin(marks[REF], refs) & (marks[FIRST] <= span.last) & (marks[LAST] >= span.first)
+def cut(marks: Marks, spans: Spans) -> tuple[Marks, Marks]:
+    """Take a span out of the marks of each of some series. Return what stays, and what was taken."""
+    if not spans.size:
+        return marks, NO_MARKS
+    lower, near, higher = _around(marks, spans[REF])
+    places, is_hit = find(near[REF], spans[REF])
+    is_hit &= (near[FIRST] <= spans[LAST, places]) & (near[LAST] >= spans[FIRST, places])
     if not is_hit.any():
         return marks, NO_MARKS
-    hit = marks[:, is_hit]
+    hit, (_, firsts, lasts) = near[:, is_hit], spans[:, places[is_hit]]
     before, taken, after = hit.copy(), hit.copy(), hit.copy()
-    taken[FIRST], taken[LAST] = np.maximum(hit[FIRST], span.first), np.minimum(hit[LAST], span.last)
+    taken[FIRST], taken[LAST] = np.maximum(hit[FIRST], firsts), np.minimum(hit[LAST], lasts)
     before[LAST], after[FIRST] = taken[FIRST] - 1, taken[LAST] + 1
-    has_before, has_after = hit[FIRST] < span.first, hit[LAST] > span.last
-    before[COUNT] = np.where(has_before, _steps_to(hit, span.first, np.ceil), 0)
-    after[COUNT] = np.where(has_after, np.maximum(hit[COUNT] - 1 - _steps_to(hit, span.last, np.floor), 0), 0)
+    has_before, has_after = hit[FIRST] < firsts, hit[LAST] > lasts
+    before[COUNT] = np.where(has_before, _steps_to(hit, firsts, np.ceil), 0)
+    after[COUNT] = np.where(has_after, np.maximum(hit[COUNT] - 1 - _steps_to(hit, lasts, np.floor), 0), 0)
     taken[COUNT] = hit[COUNT] - before[COUNT] - after[COUNT]
     # The two sides of a delete may merge again, if the series has too many marks.
-    return joined(marks[:, ~is_hit], np.hstack((before[:, has_before], after[:, has_after]))), taken
+    kept = joined(near[:, ~is_hit], np.hstack((before[:, has_before], after[:, has_after])))
+    return np.hstack((lower, kept, higher)), taken
 
 
-def _steps_to(marks: Marks, time: int, rounded: np.ufunc) -> Column:
+def _steps_to(marks: Marks, times: Column, rounded: np.ufunc) -> Column:
     """Estimate the intervals from the first reading of each mark to a time, as if its readings were evenly spaced."""
     # Without a sign, the distance of any two times fits.
-    passed = (np.clip(time, marks[FIRST], marks[LAST]) - marks[FIRST]).view(np.uint64)
+    passed = (np.clip(times, marks[FIRST], marks[LAST]) - marks[FIRST]).view(np.uint64)
     length = np.maximum((marks[LAST] - marks[FIRST]).view(np.uint64), 1)
     steps: Column = rounded(passed / length * np.maximum(marks[COUNT] - 1, 0)).astype(np.int64)
     return steps

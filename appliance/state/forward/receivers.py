@@ -132,7 +132,9 @@ class ForwardingTable:
         stored = self._record_set.values.get(_position_key(position_id, suffix), b"")
         return int.from_bytes(stored[len(FORMAT) : len(FORMAT) + _NUMBER_BYTES])
 
-    def apply(self, change: ChangeForwarding, entry: Position, keys: KeyTable, marks: MarkTable) -> None:
+    def apply(
+        self, change: ChangeForwarding, entry: Position, keys: KeyTable, marks: MarkTable, caller: str
+    ) -> None:
         """Apply a change in the entry at this position of the log. Raises NotApplied, with nothing changed."""
         match change.WhichOneof("change"):
             case "set_receiver":
@@ -142,7 +144,7 @@ class ForwardingTable:
             case "progress":
                 self._apply_progress(change.progress, entry)
             case "add_marks":
-                marks.add(change.add_marks, entry.index)
+                marks.add(change.add_marks, entry.index, caller)
             case "confirm_marks":
                 marks.confirm(change.confirm_marks, entry.index)
             case _:

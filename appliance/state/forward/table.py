@@ -6,23 +6,26 @@ changes no result. Loop thread only.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from hashlib import blake2b
 from itertools import pairwise
 from typing import Final
 
+import numpy as np
 from google.protobuf.message import DecodeError
 
 from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound
 from appliance.limits import FORWARD_COMMAND_POSITIONS_MAX, FORWARD_CONFIRMED_SERIES_MAX
 from appliance.names.globs import check_pattern
 from appliance.state.forward import marks
-from appliance.state.forward.marks import NO_MARKS, Column
+from appliance.state.forward.marks import NO_MARKS, Column, Spans
 from appliance.state.forward.position import MarkedPosition
 from appliance.state.forward.records import PositionCapture, decode_positions
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.head import DropReason
+from appliance.tsdb.series.stats import REF
 from appliance.tsdb.series.table import SeriesTable
 from appliance.tsdb.series.written_times import WrittenTimes
 from raftberry.internal.v1 import forwarding_pb2
@@ -45,6 +48,8 @@ class MarkTable:
     def __init__(self, series: SeriesTable) -> None:
         self.series = series
         self._positions: dict[int, MarkedPosition] = {}
+        self._dropped: dict[int, int] = {}
+        """The last time that the running operation of retention has dropped, by row."""
 
     def find(self, position_id: int) -> MarkedPosition | None:
         """Return a position with all its marks. It is valid until the next write."""
@@ -63,9 +68,8 @@ class MarkTable:
 
     def end_entry(self, index: int) -> None:
         """Bound the memory of what waits for a fold or for a listing."""
-        if (written := self.series.written) is None or len(written.rows) + len(
-            written.singles
-        ) < FOLDED_READINGS:
+        written = self.series.written
+        if written is None or len(written.rows) + len(written.singles) < FOLDED_READINGS:
             return
         for position in self._positions.values():
             if position.listener and index > position.listener.asked_index + LISTENER_ENTRIES_MAX:
@@ -73,9 +77,27 @@ class MarkTable:
         self.fold()
 
     def before_removal(self, rows: Column, span: Span, reason: DropReason) -> None:
+        if not self._positions:
+            return
+        if reason is DropReason.DELETE:
+            rows = np.sort(rows)
+            self._remove(rows, marks.spans_of(self.series.stats.array[REF, rows], span), is_deleted=True)
+            return
+        for row in rows.tolist():
+            self._dropped[row] = max(span.last, self._dropped.get(row, TIME_MIN))
+
+    def end_drops(self) -> None:
+        """Cut the marks for all drops of an operation at once, because each cut copies the marks of each position."""
+        if self._dropped:
+            rows, lasts = np.array(sorted(self._dropped.items()), np.int64).T
+            self._dropped.clear()
+            spans = np.array([self.series.stats.array[REF, rows], np.full(len(rows), TIME_MIN), lasts])
+            self._remove(rows, spans, is_deleted=False)
+
+    def _remove(self, rows: Column, spans: Spans, *, is_deleted: bool) -> None:
         self.fold()
         for position in self._positions.values():
-            position.remove(rows, span, is_deleted=reason is DropReason.DELETE)
+            position.remove(rows, spans, is_deleted=is_deleted)
 
     def pack_series(self) -> None:
         """Let the table of series renumber its rows."""
@@ -84,7 +106,7 @@ class MarkTable:
             for position in self._positions.values():
                 position.follow_packing(moved)
 
-    def add(self, change: forwarding_pb2.AddMarks, index: int) -> None:
+    def add(self, change: forwarding_pb2.AddMarks, index: int, caller: str) -> None:
         """Mark stored readings. Raises NotApplied, with nothing changed."""
         start_ns = change.start_unix_nano if change.HasField("start_unix_nano") else TIME_MIN
         if not change.is_new:
@@ -95,16 +117,23 @@ class MarkTable:
             check_pattern("position", glob)
         self.fold()
         header = StoredPosition(
-            sensors=change.sensors, metrics=change.metrics, is_by_hand=change.is_by_hand, revision=index
+            sensors=change.sensors,
+            metrics=change.metrics,
+            is_by_hand=change.is_by_hand,
+            revision=index,
+            caller=caller,
         )
         position = MarkedPosition(self.series, header)
         position.closed = marks.joined(NO_MARKS, position.stored_from(start_ns))
         self._put(change.position_id, position)
-        by_hand = sorted(
-            (one.header.revision, key) for key, one in self._positions.items() if one.header.is_by_hand
-        )
-        for _, position_id in by_hand[:-FORWARD_COMMAND_POSITIONS_MAX]:
-            self.delete(position_id)
+        self._bound_commands()
+
+    def _bound_commands(self) -> None:
+        """Delete the oldest position of the caller that has the most, so that no token can push out all others."""
+        headers = {key: one.header for key, one in self._positions.items() if one.header.is_by_hand}
+        if len(headers) > FORWARD_COMMAND_POSITIONS_MAX:
+            counts = Counter(header.caller for header in headers.values())
+            self.delete(min((-counts[one.caller], one.revision, key) for key, one in headers.items())[-1])
 
     def confirm(self, change: forwarding_pb2.ConfirmMarks, index: int) -> None:
         """Apply a confirmation. Raises NotApplied, with nothing changed."""

@@ -31,8 +31,8 @@ from tests.state.fakes import NOW, Cluster, columns, seeds, write
 BIG = ForwardPosition(name="big")
 
 
-def begin(node, position=BIG):
-    node.commit(add_marks(AddMarksRequest(position=position, is_new=True)))
+def begin(node, position=BIG, *caller):
+    node.commit(add_marks(AddMarksRequest(position=position, is_new=True), *caller))
 
 
 def listed(node, position=BIG):
@@ -118,6 +118,42 @@ def test_a_drop_into_a_mark_is_counted_and_one_before_it_is_not():
         node.commit(drop_readings([("s", "m", before)]))
         assert node.state.marks.find(id_of_name("big")).header.removed_count == count
     assert listed(node) == []
+
+
+@pytest.mark.parametrize(("width", "first"), [("0s", None), ("1s", 5), ("99999999999d", 5)])
+def test_a_drop_copes_with_any_series_that_is_named_like_a_roll_up(width, first):
+    node = Cluster()
+    node.commit(write([5, 20], [1.0] * 2, "s", f"m@{width}.max"), write([1, 10, 30], [1.0] * 3))
+    begin(node)
+    node.commit(drop_readings([("s", "m", 25)]))
+    assert [mark[1] for mark in listed(node)] == ([first, 25] if first else [25])
+
+
+def test_the_drops_of_an_operation_cut_the_marks_once_and_as_single_drops_do(monkeypatch):
+    drops = [(f"s{number}", "m", number * 7 % 110) for number in range(32)]
+    together, singly = Cluster(), Cluster()
+    for node in (together, singly):
+        begin(node)
+        for sensor in (f"s{number}" for number in reversed(range(40))):
+            node.commit(write(list(range(100)), [1.0] * 100, sensor), write([0], [1.0], sensor, "m@1s.max"))
+    for drop in drops:
+        singly.commit(drop_readings([drop]))
+    cuts, cut = [], marks.cut
+    monkeypatch.setattr(marks, "cut", lambda *arguments: cuts.append(1) or cut(*arguments))
+    together.commit(drop_readings(drops))
+    assert len(cuts) == 2, "the closed and the open ones"
+    assert listed(together) == listed(singly)
+
+
+def test_a_token_with_many_positions_pushes_out_its_own():
+    node = Cluster()
+    begin(node, BIG, "token:anna")
+    names = [f"other{number}" for number in range(2 * limits.FORWARD_COMMAND_POSITIONS_MAX)]
+    for name in names:
+        begin(node, ForwardPosition(name=name), "token:bob")
+        node.reopen()
+    kept = [name for name in ("big", *names) if node.state.marks.find(id_of_name(name))]
+    assert kept == ["big", *names[1 - limits.FORWARD_COMMAND_POSITIONS_MAX :]]
 
 
 @pytest.mark.parametrize("seed", seeds(6, 60))
