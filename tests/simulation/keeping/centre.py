@@ -47,8 +47,8 @@ class Centre:
         self._rng = rng
         self._leader = leader
         self._counts = counts
-        calls = StateCalls(self._node, self._submit)
-        self._process = ModelProcess(calls, self._now_s, syncs_first=rng.random() < 0.7, asked=POSITION)
+        self.calls = StateCalls(self._node, self._submit)
+        self._process = ModelProcess(self.calls, self._now_s, syncs_first=rng.random() < 0.7, asked=POSITION)
         self.receiver = self._process.receiver
         self._served: tuple[Process, int] | None = None
         self.has_faults = False

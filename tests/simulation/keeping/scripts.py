@@ -127,8 +127,13 @@ def values_change_while_the_leader_does() -> None:
             centre.receiver.is_down = is_down
             world.ask(DeleteSeries(*SERIES[2][:2]))
             world.ask(Store([world.owner.reading(series, time_ns) for series in SERIES for time_ns in times]))
-            for _ in range(4):
+            # It takes two confirmations to clear a mark, and those wait for entries.
+            commit_count = centre.calls.commit_count
+            for _ in range(20):
                 world.ask(Store([world.owner.reading(DIARY, world.schedule.true_ns())]))
+                if centre.calls.commit_count >= commit_count + 2:
+                    break
+            assert centre.calls.commit_count >= commit_count + 2
         world.run_for(3 * SECOND_NS)
         leader = next(one for one in world.machines if one.process and one.process.core.engine.is_leader)
         leader.crash()
