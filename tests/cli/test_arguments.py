@@ -41,7 +41,7 @@ HUGE = "9" * 20
         ),
         pytest.param(f"write a b {'1' * 400}", f"{'1' * 400} is above 1.8e308", id="400 digits"),
         ("write a b 1 --sequence 5", "--producer"),
-        ("latest -e nowhere", "nowhere"),
+        ("latest -e nowhere:x", "nowhere:x"),
         ("latest --timeout 5", "is not a duration"),
         ("query --last 1h --start now", "--last"),
         ("query --last 1h --end -2h", "lies before the start"),

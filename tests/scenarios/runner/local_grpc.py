@@ -142,7 +142,7 @@ class _Call:
         deadline_s = math.inf if timeout is None else time.time() + timeout
         details = SimpleNamespace(method=path.encode(), deadline=deadline_s)
         head = SimpleNamespace(
-            success=True, call=self, call_details=details, invocation_metadata=metadata or ()
+            success=True, call=self, call_details=details, invocation_metadata=tuple(metadata or ())
         )
         self._loop.call_soon_threadsafe(server.take, head)
 

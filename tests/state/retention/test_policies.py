@@ -131,10 +131,10 @@ def test_only_policies_with_a_matching_prefix_are_tried() -> None:
 def test_only_the_result_of_a_long_search_is_kept(beyond: int) -> None:
     table = PolicyTable()
     for number in range(UNCACHED_STEPS_MAX - 1 + beyond):
-        table.set(Policy(f"*-{number}", "*", DAY))
-    assert table.find("s-3", "t") == table.find("s-3", "t") == Policy("*-3", "*", DAY)
+        table.set(Policy(f"*[{number:x}]", "*", DAY))
+    assert table.find("s-3", "t") == table.find("s-3", "t") == Policy("*[3]", "*", DAY)
     assert len(table.index._by_names) == (beyond > 0)
-    table.delete("*-3", "*")
+    table.delete("*[3]", "*")
     assert table.find("s-3", "t") is None
 
 
