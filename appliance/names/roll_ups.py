@@ -17,6 +17,7 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from appliance import limits
 from appliance.times.calendar_windows import Step, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.util.units import DURATION_UNITS, format_duration
@@ -72,6 +73,11 @@ def usual_ns(width: Width) -> int:
     if isinstance(width, int):
         return width
     return width.step.nano or width.step.months * 365 // 12 * DAY_NS
+
+
+def is_allowed(width: Width) -> bool:
+    """Return whether a policy may have this width. A sensor may name its series like a roll-up of any other."""
+    return limits.ROLL_UP_WIDTH_MIN_NS <= usual_ns(width) <= limits.ROLL_UP_WIDTH_MAX_NS
 
 
 @lru_cache(maxsize=256)

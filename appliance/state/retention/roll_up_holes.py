@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from appliance.names.policies import Policy
-from appliance.names.roll_ups import rolled_from, width_key
+from appliance.names.roll_ups import is_allowed, rolled_from, width_key
 from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.series.row import Series
@@ -29,7 +29,7 @@ def record_holes(
         if not minima.key.endswith(b".min") or minima.value_type is None:
             continue
         _, width = rolled_from(minima.metric)
-        if width is None or width in widths or not zones.knows(width):
+        if width is None or width in widths or not (is_allowed(width) and zones.knows(width)):
             continue
         stored_until = min(zones.windows_of(width).end_of(minima.last_time), TIME_MAX)
         start, end = max(stored_until, series.first_time), min(before, series.last_time + 1)

@@ -14,9 +14,8 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from appliance import limits
 from appliance.model import ValueType
-from appliance.names.roll_ups import roll_up_metric, usual_ns
+from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, Corrections, Link
 from appliance.tsdb.encoding.chunks import clip
@@ -131,7 +130,7 @@ class SourceIndex:
             roll_up
             for metric, roll_up in parsed
             if roll_up
-            and limits.ROLL_UP_WIDTH_MIN_NS <= usual_ns(roll_up.width) <= limits.ROLL_UP_WIDTH_MAX_NS
+            and is_allowed(roll_up.width)
             and metric == roll_up_metric(names[1], roll_up.width, "max")
         )
         return sorted(found, key=lambda roll_up: usual_ns(roll_up.width))
