@@ -111,7 +111,7 @@ class Writing {
 
   Task<> run() {
     std::uint64_t early = 0;
-    const auto begin = [&] { early = sum_sent_, latencies_.clear(); };
+    const auto begin = [&] { early = sum_sent_, latencies_.clear(), resumed_ns_ = now_ns(); };
     const auto is_over = [this](std::int64_t end_ns) { return options_.readings ? sum_sent_ >= options_.readings : now_ns() >= end_ns; };
     std::optional<Watch> watch;
     co_await measure(loop_, options_, watch, [this](int client) { return write_one(client); }, begin, is_over);
@@ -154,7 +154,8 @@ class Writing {
     }
     const auto begin = now_ns();
     co_await system_->write(client, runs, 0);
-    latencies_.push_back(now_ns() - begin);
+    // In the first period, sensors have missed turns while they waited for the start, and so seem to write more seldom.
+    if (begin >= resumed_ns_ + options_.every_ms * 1'000'000) latencies_.push_back(now_ns() - begin);
     if (options_.rest_ms) co_await loop_.sleep_until(now_ns() + options_.rest_ms * 1'000'000);
   }
 
@@ -163,6 +164,7 @@ class Writing {
   Values values_;
   std::vector<std::uint64_t> sent_;
   std::uint64_t sum_sent_ = 0;
+  std::int64_t resumed_ns_ = 0;
   std::vector<std::uint64_t> turns_;
   std::unique_ptr<System> system_;
   std::vector<std::int64_t> latencies_;
