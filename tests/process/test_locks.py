@@ -113,7 +113,7 @@ def test_a_program_gets_the_users_environment_and_leaves_no_child(
 ) -> None:
     # A command that an earlier test ran in this process has set it.
     monkeypatch.delenv("GRPC_SSL_CIPHER_SUITES", raising=False)
-    script = 'sleep 600 & echo $! > "$0/child"; echo "${GRPC_SSL_CIPHER_SUITES-unset}"; kill -HUP $$'
+    script = 'sleep 600 & echo $! > "$0/child"; echo "${GRPC_SSL_CIPHER_SUITES-unset}"; kill -USR2 $$'
     with locking(node, script, tmp_path) as command:
-        assert command.wait(status=128 + signal.SIGHUP).stdout == "unset\n"
+        assert command.wait(status=128 + signal.SIGUSR2).stdout == "unset\n"
     assert not is_running(*pids_in(tmp_path / "child"))
