@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 
 from appliance.consensus import Engine, LogImage
+from appliance.consensus.fitness import FELT_DELAY_NS
 from appliance.limits import MIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.replication.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.replication.scheduler import Event, Priority, Scheduler
@@ -77,6 +78,7 @@ class CommitPipeline:
         """The time that the size of that commit explains."""
 
         self._latest_ns = 0
+        self._slow_streak_ns = 0
         self.average_ns = 0
         """The moving average of the time that a commit takes beyond what its size explains."""
 
@@ -94,6 +96,10 @@ class CommitPipeline:
     def latest_or_average_ns(self) -> int:
         """Return the largest of `average_ns`, and the same time of the last commit and of the running one."""
         return max(self.average_ns, self._latest_ns, self.busy_ns() - self._allowed_ns)
+
+    def pause_ns(self) -> int:
+        """Return the delay of the running commit, plus that of the slow commits in a row before it."""
+        return self._slow_streak_ns + max(self.busy_ns() - self._allowed_ns, 0)
 
     def median_ns(self) -> int:
         """Return the median time of the commits that make up the average, so that both show a slow disk together."""
@@ -152,6 +158,8 @@ class CommitPipeline:
         self.latencies_ns.append(took_ns)
         self.durations.observe(took_ns)
         self._latest_ns = min(max(took_ns - self._allowed_ns, 0), _AVERAGED_NS_MAX)
+        is_slow = self._latest_ns >= FELT_DELAY_NS
+        self._slow_streak_ns = self._slow_streak_ns + self._latest_ns if is_slow else 0
         self.average_ns += (self._latest_ns - self.average_ns) // _AVERAGED_COMMITS
         self._began_ns = None
         self._on_committed(self._engine.commit_finished(sequence))

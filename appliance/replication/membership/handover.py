@@ -33,6 +33,13 @@ has given way for its link: after a few such handovers, all followers have."""
 HUNG_JOURNAL_NS: Final = 10 * SECOND_NS
 """The length of a commit at which a leader steps down although it knows no quicker node. A slow card takes seconds."""
 
+PAUSE_NS_MAX: Final = 1_500 * MILLISECOND_NS
+"""The pause of its journal that a leader waits out while a key is about to expire. With the election that follows, it
+fits into the 2.75 s that the renewal of the shortest lock has."""
+
+EXPIRY_NEAR_NS: Final = 10 * SECOND_NS
+"""The time to live up to which the five seconds that a healthy card may pause can cost a lock."""
+
 
 class Handover:
     """Decides when this leader gives way and to which follower, and holds proposals while that one takes over."""
@@ -56,6 +63,7 @@ class Handover:
         self._unfit_since_ns: int | None = None
         self._retry_ns = 0
         self._limit = HandoverLimit()
+        self._pause_limit = HandoverLimit()
         self._job = node.scheduler.add(self._hand_over_if_unfit, on=(Event.LEADERSHIP, Event.SPACE))
 
     # a leader that is slow or full -----------------------------------------------------------------------
@@ -95,10 +103,15 @@ class Handover:
         A transfer would wait for that commit. Among equally slow disks, an election would only add to the wait.
         """
         node = self._node
-        overdue_ns = node.consensus_options.leader_fallback_ns
+        now_ns = node.clock.monotonic_ns()
         busy_ns = node.pipeline.busy_ns()
-        if busy_ns < overdue_ns:
-            self._job.poll_in(overdue_ns - busy_ns, slack_ns=0)
+        left_ns = node.consensus_options.leader_fallback_ns - busy_ns
+        is_overdue = left_ns <= 0
+        if self._is_expiry_near() and self._pause_limit.allows(node.engine.term, now_ns):
+            # A pause only delays other writes, but a late renewal costs a lock.
+            left_ns = min(left_ns, PAUSE_NS_MAX - node.pipeline.pause_ns())
+        if left_ns > 0:
+            self._job.poll_in(max(left_ns, UNFIT_POLL_NS), slack_ns=0)
             return
         self._job.poll_in(UNFIT_POLL_NS, slack_ns=0)
         # Short election timeouts make a commit overdue before users feel it.
@@ -110,7 +123,13 @@ class Handover:
             for follower in self._answering_followers()
         )
         if has_successor or busy_ns >= HUNG_JOURNAL_NS:
+            if not is_overdue:
+                self._pause_limit.note_attempt(node.engine.term, now_ns)
             node.engine.step_down("disk_stalled")
+
+    def _is_expiry_near(self) -> bool:
+        left_ns = self._node.state.next_expiry_elapsed_ns()
+        return left_ns is not None and left_ns <= EXPIRY_NEAR_NS
 
     def _majority_with_space(self) -> list[MemberId]:
         """Return the followers with space if they are a majority. Otherwise any leader would refuse writes."""
