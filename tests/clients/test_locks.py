@@ -246,3 +246,28 @@ def test_a_transaction_waits_for_the_upgrade_of_all_members():
         request = messages.TRANSACT.request(puts=[{"key": "k"}])
         with client._connect() as connection, pytest.raises(Overloaded, match="feature level 19"):
             connection.call_at(connection.endpoints[0], messages.TRANSACT, request, timeout_s=120)
+
+
+def test_a_lock_says_why_it_is_lost_although_its_renewal_still_waits(client, clock, monkeypatch, caplog):
+    is_sent, is_answered = threading.Event(), threading.Event()
+    with client.lock("lock", ttl_s=5) as lock:
+        monkeypatch.setattr(locks.Lock, "_put", lambda *_: is_sent.set() or is_answered.wait())
+        is_sent.wait()
+        clock.now_s += 4.5
+        with pytest.raises(ConditionFailed, match=r"a renewal took at least 4\.5 s"):
+            lock.fence()
+    said = caplog.text
+    is_answered.set()
+    assert "the lock lock is lost: a renewal took at least 4.5 s" in said
+    assert "a longer time to live" in said
+    wait_for("the last renewal", lambda: "raftberry-lock" not in [one.name for one in threading.enumerate()])
+    assert caplog.text.count("is lost") == 1
+
+
+def test_a_holder_that_was_frozen_does_not_blame_the_cluster(client, clock, caplog):
+    with client.lock("lock", ttl_s=HOUR_S):
+        pass
+    assert "is lost" not in caplog.text
+    with client.lock("lock", ttl_s=HOUR_S):
+        clock.now_s += HOUR_S
+    assert "is lost: this process was suspended" in caplog.text

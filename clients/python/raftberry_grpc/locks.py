@@ -80,6 +80,17 @@ class Lock:
         self._mutex = threading.Lock()
         self._until_s = -math.inf
         self._is_released = threading.Event()
+        self._asked_s: float | None = None
+        """When the renewal that is not confirmed yet was first sent."""
+
+        self._took_s = 0.0
+        """How long the last confirmed renewal took."""
+
+        self._error = ""
+        self._loss = ""
+        """Why the lock is lost, unless its time ran out."""
+
+        self._is_loss_logged = False
 
     def __enter__(self) -> Lock:
         if self._is_released.is_set():
@@ -100,7 +111,8 @@ class Lock:
     def fence(self) -> dict[str, object]:
         """Return the fields of the condition that this lock is still held. Raises ConditionFailed if it is not."""
         if not self.is_held:
-            raise errors.ConditionFailed(f"the lock {self.key} is no longer held: nothing was changed")
+            why = "" if self._is_released.is_set() or os.getpid() != self._pid else f" ({self._why_lost()})"
+            raise errors.ConditionFailed(f"the lock {self.key} is no longer held{why}: nothing was changed")
         return {"key": self.key, "create_revision": self.revision}
 
     def acquire(
@@ -131,6 +143,8 @@ class Lock:
         """Give the lock up, so that a waiter takes over at once. If no node answers, the key expires."""
         if os.getpid() != self._pid:
             return
+        # The renewal that came too late may still wait for its answer.
+        self._log_loss()
         with self._mutex:
             if self._is_released.is_set():
                 return
@@ -212,34 +226,55 @@ class Lock:
         threading.Thread(target=self._renew, args=(sent_s,), name="raftberry-lock", daemon=True).start()
 
     def _renew(self, sent_s: float) -> None:
-        due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
+        due_s = sent_s + self._interval_s
         while not self._is_released.wait(due_s - _now_s()) and self.is_held:
             sent_s = _now_s()
+            asked_s = self._asked_s = self._asked_s or sent_s
             try:
                 # A cancelled renewal might cost the lock, so a fork only waits for it.
                 with forks.background_call(cancel=lambda: None):
                     self._put(self.revision)
             except errors.ConditionFailed:
-                trouble = "its key was deleted"
-                self._hold_until(-math.inf)
+                self._hold_until(-math.inf, "its key was deleted")
                 break
             except errors.RaftberryError as error:
                 if self._changing.is_aborted:
-                    self._hold_until(-math.inf)
-                    return
-                trouble = str(without_command_advice(error))
+                    self._hold_until(-math.inf, "its client was closed")
+                    break
+                self._error = f" ({without_command_advice(error)})"
                 due_s = _now_s() + self._interval_s / 10
             else:
                 self._hold_until(sent_s + self._held_s)
-                due_s, trouble = sent_s + self._interval_s, "no renewal was confirmed in time"
-        if not self._is_released.is_set():
-            log.warning("the lock %s is lost: %s", self.key, trouble)
+                self._took_s, self._asked_s, self._error = _now_s() - asked_s, None, ""
+                due_s = sent_s + self._interval_s
+        self._log_loss()
 
-    def _hold_until(self, until_s: float) -> None:
+    def _hold_until(self, until_s: float, loss: str = "") -> None:
         with self._mutex:
             if _now_s() < self._until_s:
-                self._until_s = until_s
+                self._until_s, self._loss = until_s, loss
                 self._on_term(self.revision, until_s)
+
+    def _why_lost(self) -> str:
+        if self._loss:
+            return self._loss
+        now_s = _now_s()
+        took_s = max(self._took_s, now_s - (self._asked_s or now_s))
+        if took_s < self._held_s / 4:
+            return "this process was suspended, or too busy to renew it"
+        return (
+            f"a renewal took at least {took_s:.1f} s{self._error}; if disks, network or machines are that slow, "
+            f"a longer time to live (ttl) than {self._ttl_s} s helps"
+        )
+
+    def _log_loss(self) -> None:
+        """Say once why the lock is lost, if it is. `is_held` must not, because a log may block."""
+        with self._mutex:
+            if self._is_loss_logged or self._is_released.is_set() or _now_s() < self._until_s:
+                return
+            self._is_loss_logged = True
+        if self.revision:
+            log.warning("the lock %s is lost: %s", self.key, self._why_lost())
 
     def _put(self, revision: int) -> int:
         """Create the key (revision 0) or renew it, and return its create_revision."""
