@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import MDNS_DOMAIN
+from appliance.model import NODE_HOST
 from appliance.security.keyring import Keyring
 from appliance.security.shared import shared_certificate
 from appliance.security.web_certificate import hosts_and_end, hosts_of
@@ -41,7 +42,9 @@ class WebTls:
         *,
         is_optional: bool = False,
     ) -> None:
-        """Take `is_optional` for a port that the cluster does not encrypt. It has only the owner's certificate."""
+        """Take `is_optional` for a port that the cluster does not encrypt. It has the owner's certificate for
+        every host but NODE_HOST, which the SDK asks for. A proxy may name no host, and still expect the owner's.
+        """
         self.is_optional = is_optional
         self.owners: OwnersCertificate | None = None
         self._owners_failure = ""
@@ -56,9 +59,9 @@ class WebTls:
 
     def reload(self) -> None:
         """Use the node's present certificate for new connections."""
-        if self._keyring.certificate and not self.is_optional:
+        if self._keyring.certificate:
             self._own.load_cert_chain(self._keyring.node_file)
-            self._cluster_hosts = hosts_of(self._keyring.certificate)
+            self._cluster_hosts = {NODE_HOST} if self.is_optional else hosts_of(self._keyring.certificate)
         self._shared.clear()
 
     def load_owners(self, read: Callable[[], bytes]) -> None:
@@ -98,7 +101,7 @@ class WebTls:
 
     def context_for(self, host: str) -> ssl.SSLContext:
         """Return the TLS context for an SNI name, or for the local address at which a connection arrived."""
-        if self.owners and (self.is_optional or self.is_owners(host)):
+        if self.owners and (self.is_owners(host) or (self.is_optional and host not in self._cluster_hosts)):
             return self.owners.context
         shared = self._shared_for(host)
         return shared[0] if shared else self._own

@@ -14,10 +14,11 @@ from starlette.responses import Response
 
 from appliance.cli.cluster.secret import pass_certificate
 from appliance.daemon.web_tls import WebTls
+from appliance.model import NODE_HOST
 from appliance.security.keyring import Keyring
 from appliance.security.web_certificate import PASSED_CERTIFICATE, load_pair
 from appliance.web.server.port import WebServer
-from tests.daemon.test_web_tls import ADDRESS, NAME, keyring_of, served
+from tests.daemon.test_web_tls import ADDRESS, AUTHORITY, NAME, keyring_of, served
 from tests.public_ca import PublicCa
 
 CA = PublicCa()
@@ -146,3 +147,14 @@ async def test_a_proxy_that_speaks_plain_http_is_not_redirected_to_itself(tls, h
     async with web, httpx.AsyncClient(trust_env=False, timeout=None) as http:
         answer = await http.get(f"http://{ADDRESS}:{web.port}", headers=headers)
     assert (answer.status_code, "proxy" in answer.text) == (status, status == 400)
+
+
+@pytest.mark.parametrize("is_optional", [False, True])
+async def test_the_name_that_the_sdk_asks_for_keeps_the_clusters_ca(tmp_path, is_optional) -> None:
+    tls = WebTls(keyring_of(tmp_path, 1), "", str, is_optional=is_optional)
+    assert load(tls, CA.issue(tmp_path, HOST)) == ""
+    trusted = ssl.create_default_context(cadata=AUTHORITY.pem.decode())
+    web = WebServer(Response(), f"{ADDRESS}:0", tls=tls.context_for, is_tls_optional=is_optional)
+    async with web, httpx.AsyncClient(verify=trusted, trust_env=False, timeout=None) as http:
+        answer = await http.get(f"https://{ADDRESS}:{web.port}", extensions={"sni_hostname": NODE_HOST})
+    assert (answer.status_code, await status_at(tls)) == (200, 200)
