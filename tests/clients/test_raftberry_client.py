@@ -519,3 +519,13 @@ def test_a_node_that_hangs_is_not_awaited_again_over_a_new_connection(monkeypatc
     with pytest.raises(raftberry_client.Unreachable, match="timed out"):
         node.post(b"bar,sensor=pump value=1")
     assert hanging.request.call_count == 1
+
+
+def test_a_port_without_tls_gets_no_token_and_the_error_names_the_way():
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        posted = pool.submit(raftberry_client._Node(address, "rbt1_" + "B" * 64).post, b"t value=1")
+        with server.accept()[0] as connection:
+            assert b"rbt1_" not in connection.recv(1 << 16)
+            connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            assert "http://HOST:PORT" in str(posted.exception())
