@@ -25,6 +25,7 @@ NAMED_SERIES_MAX: Final = 3
 SECRET_ADVICE: Final = "to change it, repeat `auto-forward on` or `forward` with the same URL and options"
 
 _CAUSE_CHARACTERS_MAX: Final = 32
+_CAUSES_MAX: Final = 16
 
 
 class Cause(Enum):
@@ -48,6 +49,7 @@ class Cause(Enum):
     NOT_PERMITTED = "the token may not write that series"
     SERIES_LIMIT = "it is at its limit on series"
     BEYOND_RETENTION = "the readings lie beyond its retention"
+    UNSET_CLOCK = "their time is in 1970, as from a clock that is not set"
     UPGRADE = "forwarding pauses until every member of the cluster is upgraded"
     PROCESS_FAILED = "the forwarding process does not work, and the leader's log says why"
 
@@ -75,16 +77,23 @@ class ForwardStatus(Struct, frozen=True):
     doubtful_series_count: int = 0
     last_gap_unix_nano: int = 0
     not_sent_count: int = 0
+    refused_series_causes: tuple[str, ...] = ()
+    refusal_causes: tuple[str, ...] = ()
+    earliest_refused_time: int = 0
+    resent_unix_nano: int = 0
 
     @classmethod
     def of(cls, message: forward_report_pb2.ForwardStatus) -> ForwardStatus:
         """Return the status of a message. Raises InvalidArgument."""
         fields = {name: getattr(message, name) for name in cls.__struct_fields__}
-        fields["refused_series"] = tuple(fields["refused_series"])
+        for name in ("refused_series", "refused_series_causes", "refusal_causes"):
+            fields[name] = tuple(fields[name])
         status = cls(**fields)
         names = status.refused_series
+        causes = status.cause, *status.refused_series_causes, *status.refusal_causes
         if (
-            len(status.cause) > _CAUSE_CHARACTERS_MAX
+            max(map(len, causes)) > _CAUSE_CHARACTERS_MAX
+            or len(causes) > _CAUSES_MAX
             or len(names) > NAMED_SERIES_MAX
             or any(len(name.encode()) > 2 * NAME_BYTES_MAX + 1 for name in names)
             or any(character < " " for name in names for character in name)
@@ -107,13 +116,17 @@ class ForwardStatus(Struct, frozen=True):
         )
 
 
+def cause_text(name: str) -> str:
+    # A newer `forward` may know further causes.
+    known = Cause.__members__.get(name.upper())
+    return known.value if known else "the request fails"
+
+
 def failure_text(status: ForwardStatus) -> str:
     """Return the last failure in our own words with its HTTP status, or an empty string if there was none."""
     if not status.cause:
         return ""
-    # A newer `forward` may know further causes.
-    known = Cause.__members__.get(status.cause.upper())
-    text = known.value if known else "the request fails"
+    text = cause_text(status.cause)
     if status.status_code:
         text += f" (status {status.status_code})"
-    return f"{text}; {SECRET_ADVICE}" if known is Cause.SECRET_REFUSED else text
+    return f"{text}; {SECRET_ADVICE}" if status.cause.upper() == Cause.SECRET_REFUSED.name else text

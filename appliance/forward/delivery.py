@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -24,6 +24,7 @@ from appliance.forward.receiver import (
     TooLarge,
 )
 from appliance.forwarding import Cause
+from appliance.times.nanoseconds import TIME_MIN
 
 REFUSALS_IN_A_ROW_MAX: Final = 20
 """The most single lines refused in a row, before the receiver must show that it takes their series at all."""
@@ -40,6 +41,8 @@ class Skipped(Struct, frozen=True):
     refusal: Refused
     line: str = ""
     count: int = 1
+    first_ns: int = TIME_MIN
+    """No skipped line has an earlier time."""
 
 
 class Outcome(Struct):
@@ -53,6 +56,7 @@ class Outcome(Struct):
 
     is_durable: bool = False
     line_count: int = 0
+    rounded_count: int = 0
     skipped: list[Skipped] = []
     refused: dict[SeriesKey, Refused] = {}
     """The series of which no line was taken."""
@@ -71,17 +75,20 @@ def deliver(
     lines: Lines,
     samples: Lines,
     monotonic: Callable[[], float] = time.monotonic,
+    *,
+    integers: Collection[SeriesKey] = (),
 ) -> Outcome:
     """Send lines in one request, and bisect it if it is refused. Without lines, only ask whether the receiver runs.
 
     `samples` has other lines of the series that were refused before. If the receiver takes one, it takes the series.
+    The series in `integers` get a request of their own, which declares their type.
     """
     outcome = Outcome(monotonic())
     break_count = receiver.break_count
     attempt = _Attempt(receiver, lines, samples, outcome)
     try:
         if lines:
-            attempt.run()
+            attempt.run(integers)
         else:
             receiver.probe()
     except NotTaken as trouble:
@@ -102,8 +109,11 @@ class _Attempt:
         self._break_count: int | None = None
         """The receiver's count of breaks when it first took lines of this attempt."""
 
-    def run(self) -> None:
-        self._send_series(list(self._lines))
+    def run(self, integers: Collection[SeriesKey]) -> None:
+        if others := [key for key in self._lines if key not in integers]:
+            self._send_series(others)
+        if integers:
+            self._send_integers([key for key in self._lines if key in integers])
         outcome = self._outcome
         if self._break_count is None and outcome.refused:
             refusal = next(iter(outcome.refused.values()))
@@ -116,9 +126,18 @@ class _Attempt:
         if self._break_count not in (None, self._receiver.break_count) and not self._receiver.syncs_first:
             raise NotTaken(Failure(Cause.NO_CONNECTION))
 
+    def _send_integers(self, keys: list[SeriesKey]) -> None:
+        self._receiver.declare_integers(has_integers=True)
+        rounded_count = self._receiver.rounded_count
+        try:
+            self._send_series(keys)
+        finally:
+            self._receiver.declare_integers(has_integers=False)
+        self._outcome.rounded_count = self._receiver.rounded_count - rounded_count
+
     def _send_series(self, keys: list[SeriesKey]) -> None:
         if self._refused_requests >= REFUSED_REQUESTS_MAX and (
-            self._outcome.refused or self._outcome.line_count
+            self._outcome.refused or self._outcome.line_count or self._outcome.skipped
         ):
             self._outcome.untried.update(keys)
             return
@@ -158,15 +177,20 @@ class _Attempt:
             kept = [line for line in self._lines[key] if _time_of(line) > times[old_count - 1]]
             count += len(self._lines[key]) - len(kept)
             self._lines[key] = kept
-        self._outcome.skipped.append(Skipped(refusal, count=count))
+        self._outcome.skipped.append(Skipped(refusal, count=count, first_ns=times[0]))
         return True
 
     def _judge_partial_write(self, key: SeriesKey, refusal: PartlyRefused) -> None:
         """Skip what the receiver has dropped of one series, unless that may be the whole series."""
         if self._takes_any(self._samples_of(key), []):
-            self._outcome.skipped.append(Skipped(refusal, count=refusal.count))
+            self._skip_part(self._lines[key], refusal)
         else:
             self._outcome.refused[key] = refusal
+
+    def _skip_part(self, lines: Sequence[str], refusal: PartlyRefused) -> None:
+        first_ns = min(map(_time_of, lines))
+        self._outcome.skipped.append(Skipped(refusal, count=refusal.count, first_ns=first_ns))
+        self._outcome.line_count += max(len(lines) - refusal.count, 0)
 
     def _samples_of(self, key: SeriesKey) -> list[str]:
         """Return the lines by which to try a series. None has a value that a later line replaces."""
@@ -192,7 +216,7 @@ class _Attempt:
             if refusal is None:
                 samples, is_taken = [part[-1]], True
             else:
-                suspects.append(Skipped(refusal, part[0]))
+                suspects.append(Skipped(refusal, part[0], first_ns=_time_of(part[0])))
                 if pending and len(suspects) < suspects_max:
                     continue
                 # A line at the end may be bad like any other. Only a long run puts the series in doubt again.
@@ -215,15 +239,14 @@ class _Attempt:
         outcome = self._outcome
         refusal = self._request(lines)
         if refusal is None:
-            outcome.line_count += len(lines)
+            outcome.line_count += 0 if is_sample else len(lines)
         # InfluxDB names its retention only if it has no other complaint.
         elif (
             isinstance(refusal, PartlyRefused)
             and refusal.failure.cause is Cause.BEYOND_RETENTION
             and not is_sample
         ):
-            outcome.skipped.append(Skipped(refusal, count=refusal.count))
-            outcome.line_count += max(len(lines) - refusal.count, 0)
+            self._skip_part(lines, refusal)
         else:
             self._refused_requests += 1
             outcome.was_bisected = True

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import closing, suppress
+from functools import partial
 from typing import Final
 from urllib.parse import quote
 
@@ -224,7 +225,8 @@ class Forwarder:
                 "no roll-ups are sent for dropped readings: "
                 f"the token may not read {selection.sensor}/{selection.roll_up_glob}"
             )
-        return Forwarding(source, position, listing, self._deliver, line_format, reporter, options)
+        send = partial(self._deliver, line_format)
+        return Forwarding(source, position, listing, send, line_format, reporter, options)
 
     def _open_position(self, source: Source, reporter: Reporter) -> tuple[Position, Listing]:
         """Return the position with all its marks. Begin it, or continue an old one, if the cluster has none."""
@@ -313,14 +315,16 @@ class Forwarder:
             return Dialect.INFLUXDB
         raise DialectUnknown
 
-    def _deliver(self, lines: Lines, samples: Lines) -> Future[Outcome]:
+    def _deliver(self, line_format: LineFormat, lines: Lines, samples: Lines) -> Future[Outcome]:
         """Make an attempt in a thread. That of an executor would keep the process from ending while a request hangs."""
+        may_be_raftberry = self._receiver.dialect in (None, Dialect.RAFTBERRY)
+        integers = lines.keys() & line_format.integer_series if may_be_raftberry else set()
         done: Future[Outcome] = Future()
         done.add_done_callback(lambda _: self._has_news.set())
 
         def attempt() -> None:
             try:
-                done.set_result(deliver(self._receiver, lines, samples))
+                done.set_result(deliver(self._receiver, lines, samples, integers=integers))
             except BaseException as error:  # noqa: BLE001
                 done.set_exception(error)
 

@@ -22,7 +22,7 @@ from appliance.forward.marks import SeriesKey
 from appliance.forward.outbox import Batch, Outbox
 from appliance.forward.pacing import REQUEST_S_MAX, LinkPace, SeriesPace
 from appliance.forward.position import GENERATIONS, Listing, Position
-from appliance.forward.reporting import Reporter
+from appliance.forward.reporting import RESEND_ADVICE, Reporter
 from appliance.forward.source import Source, key_of
 from appliance.forwarding import Cause, ForwardStatus
 from appliance.times.nanoseconds import TIME_MIN
@@ -103,7 +103,9 @@ class Forwarding:
         is_new = not listing.head.confirmed.run_id
         # A cluster without readings must learn where it forwards to as well, to refuse a circle.
         self._needs_dialect = options.is_unattended and is_new
-        self._is_catching_up = bool(listing.marks) or is_new
+        self._is_catching_up = bool(listing.marks) or is_new or options.is_once
+        if options.start_ns is not None:
+            reporter.sends_again(options.start_ns)
         self._count_losses(listing)
         self._outbox.waiting.update(listing.marks)
         self.status = ForwardStatus()
@@ -133,12 +135,16 @@ class Forwarding:
         return self._options.is_once and is_idle and self._has_caught_up()
 
     def finish(self) -> None:
-        """End a single run. Raises ConfigurationError if series are refused."""
+        """End a single run. Raises ConfigurationError if series or readings are refused."""
         self.confirm_all()
         self._reporter.summarise()
         waiting = self._outbox.waiting
         if refused := {key: series for key, series in self._refused.waiting.items() if key in waiting}:
             raise errors.ConfigurationError(self._reporter.refusal_of(refused))
+        if count := self._reporter.mendable_count:
+            raise errors.ConfigurationError(
+                f"{self._reporter.receiver} has refused at least {counted(count, spec=',')}. {RESEND_ADVICE}"
+            )
 
     def confirm_all(self) -> None:
         """Clear the marks of all that is on the receiver's disk."""

@@ -15,6 +15,7 @@ from functools import cache, lru_cache
 from itertools import compress
 from typing import Final
 
+from appliance.forward.marks import SeriesKey
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tools.calls.texts import numbers_of
 from raftberry.v1 import reading_pb2
@@ -45,6 +46,7 @@ class Unfit(Enum):
     NOT_FINITE = "NaN or infinite"
     TEXT = "text, which VictoriaMetrics would make a number"
     SAME_MILLISECOND = "a second value for one millisecond, of which VictoriaMetrics keeps one"
+    ROUNDED = "an integer that a float rounds"
 
 
 class DialectUnknown(Exception):
@@ -65,6 +67,9 @@ class LineFormat:
         self._dialect = cache(find_dialect)
         self._prefix = lru_cache(PREFIX_CACHE_SIZE)(self._series_prefix)
         self.left_out: Counter[Unfit] = Counter()
+        self.integer_series: set[SeriesKey] = set()
+        """The series whose last readings were integers."""
+
         self._newest: dict[tuple[str, str], tuple[int, float]] = {}
         """The time and the value of the last reading of each series that went to VictoriaMetrics."""
 
@@ -83,6 +88,10 @@ class LineFormat:
             return [
                 f"{prefix}{text} {time}\n" for prefix in self._text_prefixes(readings) for text, time in pairs
             ]
+        if readings.int_value:
+            self.integer_series.add((readings.sensor, readings.metric, False))
+        else:
+            self.integer_series.discard((readings.sensor, readings.metric, False))
         # Protobuf copies a column into a list much faster than it iterates over it.
         values: list[float] = [*numbers_of(readings)[:]]
         times = readings.time_unix_nano[:]
@@ -122,7 +131,16 @@ class LineFormat:
     ) -> list[str]:
         """Write floats only: InfluxDB rejects a measurement whose numbers are integers for some sensors only."""
         prefix = self._prefix(readings.sensor, readings.metric)
-        return [f"{prefix}{value!r} {time}\n" for value, time in zip(values, times, strict=True)]
+        spell = self._as_float if readings.int_value else repr
+        return [f"{prefix}{spell(value)} {time}\n" for value, time in zip(values, times, strict=True)]
+
+    def _as_float(self, value: float) -> str:
+        """Spell a number for a field of floats. Only a Raftberry takes an integer there that a float would round."""
+        if float(value) != value:
+            if self._dialect() is Dialect.RAFTBERRY:
+                return f"{value}i"
+            self.left_out[Unfit.ROUNDED] += 1
+        return repr(value)
 
     def _text_prefixes(self, readings: reading_pb2.Readings) -> list[str]:
         # A field of InfluxDB has one type. Text in `value` would make it reject the numbers of the whole measurement.

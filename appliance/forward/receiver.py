@@ -22,7 +22,7 @@ from msgspec import Struct
 from appliance.forward.lines import Dialect
 from appliance.forwarding import Cause
 from appliance.host.http.client import Answer, HttpConnection
-from appliance.names.sites import FROM_HEADER, REACHES_CHARACTERS_MAX, REACHES_HEADER, Site
+from appliance.names.sites import FROM_HEADER, INTEGERS_HEADER, REACHES_CHARACTERS_MAX, REACHES_HEADER, Site
 from appliance.tools.influx_address import PORT, basic_login, split_address
 from appliance.util.tls_trust import client_context
 
@@ -61,17 +61,20 @@ _ASKS_FOR_TLS: Final = re.compile(r"\bhttps\b(?!://\w)", re.IGNORECASE)
 """How a port with TLS refuses plain HTTP, in Go's servers and in Raftberry. A link to a manual does not match."""
 
 _REFUSALS: Final = {
-    Cause.OTHER_TYPE: re.compile(r"field type conflict|invalid column type"),
+    Cause.OTHER_TYPE: re.compile(r"field type conflict|invalid column type|holds whole numbers"),
+    Cause.UNSET_CLOCK: re.compile(r"its time is in 1970"),
     Cause.SERIES_LIMIT: re.compile(r"max-series-per-database|max-values-per-tag"),
     Cause.BEYOND_RETENTION: re.compile(r"(beyond|outside)( of)?( the)? retention"),
 }
-"""InfluxDB's words for its usual refusals. They may stand only in its answer, which auto-forward does not show."""
+"""The words of databases for usual refusals. They stand only in the answer, which auto-forward does not show."""
 
 _DROPPED: Final = re.compile(rb"partial write.*dropped=(\d{1,9})", re.DOTALL)
 """The count of a partial write. It stands at the end of a message that may be long."""
 
 _SCOPES_HEADER: Final = "x-raftberry-write-scopes"
 """With it, a Raftberry's 403 means that the token is valid, but covers none of the request's series."""
+
+_ROUNDED_HEADER: Final = "x-raftberry-rounded"
 
 _DURABLE_BUILDS: Final = frozenset(("oss", "oss2", "ent", "cloud", "core", "enterprise"))
 """The values of X-Influxdb-Build of the servers that sync before they answer. Telegraf sets that header too."""
@@ -229,6 +232,9 @@ class ReceiverConnection:
         self.reaches: str | None = None
         """The ids of the clusters that its readings arrive at, once the receiver has said so."""
 
+        self.rounded_count = 0
+        """The integers that a Raftberry has rounded, because its series hold floats."""
+
         self.refuses_probes = False
         """Whether the last request was an empty one, and got an error that some databases have for that."""
 
@@ -238,6 +244,13 @@ class ReceiverConnection:
 
     def introduce(self, site: Site) -> None:
         self._headers[FROM_HEADER] = site.header()
+
+    def declare_integers(self, *, has_integers: bool) -> None:
+        """Tell a Raftberry whether the series of the following requests hold integers."""
+        if has_integers:
+            self._headers[INTEGERS_HEADER] = "true"
+        else:
+            self._headers.pop(INTEGERS_HEADER, None)
 
     def close(self) -> None:
         """End the connection. The next request makes a new one."""
@@ -283,8 +296,6 @@ class ReceiverConnection:
             self.break_count += 1
         self._last_status = status
         if status == HTTPStatus.LOOP_DETECTED and _dialect(answer.headers) is Dialect.RAFTBERRY:
-            # Otherwise two clusters that began at once would refuse each other for ever.
-            self.reaches = ""
             raise NotTaken(Failure(Cause.CIRCLE))
         # This page is a proxy's usual way to name its limit.
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
@@ -299,6 +310,8 @@ class ReceiverConnection:
         self.syncs_first = _syncs_first(self._receiver.path, answer.headers)
         if is_success:
             self.reaches = answer.headers.get(REACHES_HEADER, "")[:REACHES_CHARACTERS_MAX]
+            if re.fullmatch(r"[0-9]{1,9}", rounded := answer.headers.get(_ROUNDED_HEADER, "")):
+                self.rounded_count += int(rounded)
             self._last_line = _last_line_of(content) if content else self._last_line
         else:
             raise _refusal(answer)
@@ -331,12 +344,16 @@ class ReceiverConnection:
 
 
 def try_receiver(
-    receiver: Receiver, connect: Connect | None = None, site: Site | None = None
+    receiver: Receiver,
+    connect: Connect | None = None,
+    site: Site | None = None,
+    note_reaches: Callable[[str], None] = lambda _: None,
 ) -> Failure | None:
     """Send one request without lines, and return why the receiver would take none."""
     connection = ReceiverConnection(receiver, connect, site)
     try:
         connection.post(b"")
+        note_reaches(connection.reaches or "")
     except NotTaken as trouble:
         return trouble.failure
     except Refused as refusal:

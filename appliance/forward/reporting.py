@@ -15,7 +15,7 @@ from appliance.forward.lines import Unfit
 from appliance.forward.marks import SeriesKey
 from appliance.forward.pacing import RefusedSeries
 from appliance.forward.receiver import Failure, Rejection
-from appliance.forwarding import NAMED_SERIES_MAX, SECRET_ADVICE, Cause, ForwardStatus
+from appliance.forwarding import NAMED_SERIES_MAX, SECRET_ADVICE, Cause, ForwardStatus, cause_text
 from appliance.util.plural import counted
 
 REFUSALS_SHOWN: Final = 10
@@ -23,6 +23,8 @@ REFUSALS_SHOWN: Final = 10
 
 REFUSAL_INTERVAL_S: Final = 600.0
 """The time between two messages of one kind, after the first REFUSALS_SHOWN."""
+
+RESEND_ADVICE: Final = "When you have mended the cause, send them again with --from TIME"
 
 
 class Totals(Struct):
@@ -35,6 +37,9 @@ class Totals(Struct):
     lost_count: int = 0
     last_lost_unix_nano: int = 0
     not_sent_count: int = 0
+    refusal_causes: tuple[str, ...] = ()
+    earliest_refused_time: int = 0
+    resent_unix_nano: int = 0
 
 
 class _RateLimit:
@@ -72,6 +77,9 @@ class Reporter:
         self._time_ns = time_ns
         self.totals = Totals()
         self.sent_count = self.refused_count = 0
+        self.mendable_count = 0
+        """The readings that were refused in this run for another cause than the receiver's retention."""
+
         self.failure: Failure | None = None
         self._failing_since: tuple[float, int] | None = None
         self._last_refusal: Failure | None = None
@@ -84,6 +92,14 @@ class Reporter:
 
     def continue_from(self, stored: ForwardStatus) -> None:
         self.totals = Totals(**{name: getattr(stored, name) for name in Totals.__struct_fields__})
+        if stored.refusal_causes and (cause := Cause.__members__.get(stored.refusal_causes[-1].upper())):
+            self._last_refusal, self._last_refusal_ns = Failure(cause), stored.last_refused_unix_nano
+
+    def sends_again(self, start_ns: int) -> None:
+        """Record that the readings from this time on wait again. That may include all refused ones."""
+        totals = self.totals
+        if totals.refused_count and start_ns <= totals.earliest_refused_time:
+            totals.refusal_causes, totals.resent_unix_nano = (), self._time_ns()
 
     def stored_totals(self) -> ForwardStatus:
         return ForwardStatus(**asdict(self.totals))
@@ -110,6 +126,8 @@ class Reporter:
         if outcome.line_count:
             self.sent_count += outcome.line_count
             self.totals.last_success_unix_nano = self._time_ns()
+        if outcome.rounded_count:
+            self._count_unfit(Counter({Unfit.ROUNDED: outcome.rounded_count}), "a series of floats there")
         for skipped in outcome.skipped:
             self._skipped(skipped)
         if refusals := [*(one.refusal for one in outcome.skipped), *outcome.refused.values()]:
@@ -137,10 +155,13 @@ class Reporter:
 
     def left_out(self, by_series: Mapping[SeriesKey, Counter[Unfit]]) -> None:
         for key, counts in by_series.items():
-            for unfit in counts.keys() - self._left_out.keys():
-                self.say(f"a reading is not sent if it is {unfit.value}: first in {_name(key)}")
-            self._left_out.update(counts)
-            self.totals.not_sent_count += counts.total()
+            self._count_unfit(+counts, _name(key))
+
+    def _count_unfit(self, counts: Counter[Unfit], where: str) -> None:
+        for unfit in counts.keys() - self._left_out.keys():
+            self.say(f"a reading counts as not sent if it is {unfit.value}: first in {where}")
+        self._left_out.update(counts)
+        self.totals.not_sent_count += counts.total()
 
     def caught_up(self, *, has_refused_series: bool) -> None:
         others = " but those of refused series" if has_refused_series else ""
@@ -155,16 +176,25 @@ class Reporter:
             self.say(f"readings not sent for being {unfit.value}: {count:,}")
         if self._refusals.count:
             self.say(f"readings that the receiver refused for good: at least {self.refused_count:,}")
+        elif causes := "; ".join(map(cause_text, self.totals.refusal_causes)):
+            self.say(
+                f"the receiver lacks readings that it refused in earlier runs: {causes}. {RESEND_ADVICE}"
+            )
         if self._lost_count:
             self.say(f"readings that were dropped or deleted before they were sent: {self._lost_count:,}")
 
     def refusal_of(self, refused: Mapping[SeriesKey, RefusedSeries]) -> str:
         """Describe the series that are refused whole."""
-        names = ", ".join(_first_names(refused))
+        by_reason: dict[str, list[str]] = {}
+        for key, series in islice(refused.items(), NAMED_SERIES_MAX):
+            by_reason.setdefault(self.reason(series.refusal), []).append(_name(key))
+        facts = [
+            f"{self.receiver} refuses readings: {reason}. Those of {', '.join(names)} wait for the next run"
+            for reason, names in by_reason.items()
+        ]
         if len(refused) > NAMED_SERIES_MAX:
-            names += f" and {len(refused) - NAMED_SERIES_MAX:,} more series"
-        reason = self.reason(next(iter(refused.values())).refusal)
-        return f"{self.receiver} refuses readings: {reason}. Those of {names} wait for the next run"
+            facts.append(f"so do those of {len(refused) - NAMED_SERIES_MAX:,} more series")
+        return "; ".join(facts)
 
     def status(self, waiting_count: int, refused: Mapping[SeriesKey, RefusedSeries]) -> ForwardStatus:
         totals = self.totals
@@ -182,13 +212,23 @@ class Reporter:
             is_failing=self.failure is not None,
             refused_series_count=len(refused),
             refused_series=_first_names(refused),
+            refused_series_causes=tuple(
+                one.refusal.failure.cause.name.lower() for one in islice(refused.values(), NAMED_SERIES_MAX)
+            ),
             refusal_status_code=oldest.refusal.failure.status if oldest else 0,
         )
 
     def _skipped(self, skipped: Skipped) -> None:
         self.refused_count += skipped.count
-        self.totals.refused_count += skipped.count
-        self.totals.last_refused_unix_nano = self._time_ns()
+        totals, cause = self.totals, skipped.refusal.failure.cause
+        if cause is not Cause.BEYOND_RETENTION:
+            self.mendable_count += skipped.count
+        if not totals.refusal_causes or skipped.first_ns < totals.earliest_refused_time:
+            totals.earliest_refused_time = skipped.first_ns
+        name = cause.name.lower()
+        totals.refusal_causes = (*(one for one in totals.refusal_causes if one != name), name)
+        totals.refused_count += skipped.count
+        totals.last_refused_unix_nano = self._time_ns()
         if not self._refusals.allows(self._monotonic()):
             return
         reason = self.reason(skipped.refusal)

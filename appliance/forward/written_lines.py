@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Final
 
-from appliance.forward.lines import PREFIX_CACHE_SIZE, Dialect, LineFormat
+from appliance.forward.lines import PREFIX_CACHE_SIZE, Dialect, LineFormat, Unfit
 from appliance.names.from_tags import series_name
 from appliance.names.origins import PREFIX_TAG, FieldType, Origin
 from appliance.names.spelling import composed
@@ -60,8 +60,14 @@ class WrittenLineFormat(LineFormat):
         prefixes = self._written_prefixes(readings)
         if not prefixes:
             return super()._number_lines(readings, values, times)
+        if readings.int_value and self._dialect() is Dialect.VICTORIAMETRICS:
+            # It holds only floats, whatever the type of a field.
+            self.left_out[Unfit.ROUNDED] += sum(
+                float(value) != value and all(_typed(value, kind) for kind in prefixes.values())
+                for value in values
+            )
         return [
-            f"{prefix}{_typed(value, kind)} {time}\n"
+            f"{prefix}{_typed(value, kind) or self._as_float(value)} {time}\n"
             for prefix, kind in prefixes.items()
             for value, time in zip(values, times, strict=True)
         ]
@@ -148,9 +154,9 @@ def database_prefix(sensor: str, origin: Origin) -> str:
 
 
 def _typed(value: float, kind: FieldType) -> str:
-    """Format a number as a line protocol value of the field's type. One that does not fit the type stays a float."""
+    """Format a number as a line protocol value of the field's type. Return "" if it must go as a float."""
     if kind is FieldType.FLOAT or value != int(value):
-        return repr(value)
+        return ""
     if kind is FieldType.INTEGER and -_INTEGER_END <= value <= _INTEGER_END:
         # The highest integers become 2^63 in a series of floats.
         return f"{min(int(value), _INTEGER_END - 1)}i"
@@ -158,4 +164,4 @@ def _typed(value: float, kind: FieldType) -> str:
         return f"{min(int(value), _UNSIGNED_END - 1)}u"
     if kind is FieldType.BOOLEAN and value in (0, 1):
         return "true" if value else "false"
-    return repr(value)
+    return ""

@@ -53,6 +53,8 @@ class Writer(Struct, frozen=True):
 
     name: str
     new_twins: set[Series] = field(default_factory=set)
+    has_integers: bool = False
+    """Whether the series of numbers that it creates hold integers."""
 
     def series_for(self, state: StateMachine, series: Series) -> Series:
         """Return the series to which this writer's readings for `series` go."""

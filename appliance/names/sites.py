@@ -14,6 +14,9 @@ from appliance.names.globs import literal_prefix
 FROM_HEADER: Final = "x-raftberry-from"
 REACHES_HEADER: Final = "x-raftberry-reaches"
 
+INTEGERS_HEADER: Final = "x-raftberry-integers"
+"""With it, the request's series hold integers at the site. A field's type does not tell: `5i` may precede `5.5`."""
+
 REACHES_SUFFIX: Final = "/reaches"
 """The record of a position with the last REACHES_HEADER: the ids of clusters, separated by spaces."""
 

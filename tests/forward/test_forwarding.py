@@ -382,3 +382,12 @@ def test_a_receiver_that_comes_back_and_refuses_is_not_said_to_take_readings():
     assert "takes readings again" not in "".join(world.said)
     status = world.forwarding.status
     assert (status.cause, status.status_code, status.is_failing) == ("refuses_lines", 400, False)
+
+
+def test_the_cause_of_a_refusal_outlasts_the_process():
+    world = started()
+    world.receiver.refuses = lambda line: "=2.0" in line
+    world.write({PUMP: {1: 2.0}})
+    world.run(2_000)
+    world.start()
+    assert (world.forwarding.status.cause, world.forwarding.status.refused_count) == ("refuses_lines", 1)

@@ -158,8 +158,15 @@ async def test_a_refusal_replaces_an_older_error_and_is_named_in_the_problem(nod
         failed_unix_nano=NOW_NS,
         refused_count=1,
         last_refused_unix_nano=NOW_NS,
+        refusal_causes=("unset_clock",),
+        refused_series_count=2,
+        refused_series=("a/m", "b/m"),
+        refused_series_causes=("not_permitted", "other_type"),
     )
     keeper.note("centre", refused, NOW_NS)
     assert node.forward_reports.status_of("centre").cause == "other_type"
     (text,) = (one.text for one in node.status().problems if one.code == "auto_forward_refused")
-    assert text.endswith("The last cause: it holds another type in that field (status 400)")
+    assert "(a/m: the token may not write that series; b/m: it holds another type in that field)" in text
+    assert "for good (their time is in 1970, as from a clock that is not set)" in text
+    keeper.note("centre", ForwardStatus(resent_unix_nano=NOW_NS + 1), NOW_NS)
+    assert "auto_forward_refused" not in {one.code for one in node.status().problems or ()}

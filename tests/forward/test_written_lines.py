@@ -118,3 +118,20 @@ def test_a_twin_is_tagged_unless_it_is_sent_alone(sensors, tag):
     readings = one(value=1.0)
     readings.sensor = "pi@db:b"
     assert form.lines(readings) == [f"cpu,host=pi{tag} used=1.0 7\n"]
+
+
+@pytest.mark.parametrize(
+    ("dialect", "kinds", "suffix", "count"),
+    [
+        (Dialect.RAFTBERRY, [], "i", 0),
+        (Dialect.RAFTBERRY, [FieldType.FLOAT], "i", 0),
+        (Dialect.INFLUXDB, [], "", 1),
+        (Dialect.INFLUXDB, [FieldType.FLOAT], "", 1),
+        (Dialect.INFLUXDB, [FieldType.INTEGER], "i", 0),
+        (Dialect.VICTORIAMETRICS, [FieldType.INTEGER], "i", 1),
+    ],
+)
+def test_a_large_integer_arrives_exactly_or_is_counted(dialect, kinds, suffix, count):
+    lines, _ = written(*map(origin, kinds), dialect=dialect)
+    (line,) = lines.lines(one(int_value=2**53 + 1))
+    assert (line.rpartition("=")[2], lines.left_out.total()) == (f"{2**53 + 1}{suffix} 7\n", count)

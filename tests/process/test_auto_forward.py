@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from pathlib import Path
 
+import httpx
 import pytest
 
 from appliance.node.recovery.backup_file import BackupReader
@@ -215,3 +216,19 @@ def test_off_leaves_no_part_of_the_url_in_the_state(
     auto_forward(node, "off")
     assert b"version" in settings()
     assert b"hush" not in settings()
+
+
+def test_on_is_refused_if_a_circle_closes_during_the_command(node: Node, receiver: LineReceiver) -> None:
+    receiver.headers = {"X-Influxdb-Version": "1.8.0-raftberry", "X-Raftberry-Reaches": "00000000000000aa"}
+    ways_back = []
+
+    def answer(_):
+        back = {"X-Raftberry-From": "cluster_id=00000000000000aa"}
+        url = f"http://{node.web_address}/write"
+        ways_back.append(httpx.post(url, headers=back, trust_env=False, timeout=60).status_code)
+        return ways_back[-1], ""
+
+    receiver.answer = answer
+    assert "circle" in auto_forward(node, "on", receiver.url, status=5)
+    assert ways_back[:2] == [204, 508]
+    assert answer([]) == TAKEN

@@ -75,3 +75,21 @@ def test_a_site_keeps_its_series_through_auto_forward_and_a_restore(tmp_path: Pa
         site.kill()
         with restored(tmp_path / "site.backup", tmp_path / "spare" / "data") as spare:
             correct(spare, 3.5)
+
+
+def test_integers_arrive_exactly_and_as_integers_or_are_counted(tmp_path: Path) -> None:
+    site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
+    with site, centre:
+        for node in (site, centre):
+            node.serve()
+        site.command("write", "meter", "wh", str(2**53 + 1), "--integer")
+        site.command("write", "meter", "starts", "5", "--integer")
+        post(site, f"fan,host=pi rpm=5i {THEN}")
+        for tag, *options in (("site=a",), ("site=b", "--as-written")):
+            site.command("forward", url_of(centre), "--tag", tag, "--once", *options)
+        post(site, f"fan,host=pi rpm=5.5 {THEN + 1}")
+        for tag, *options in (("site=a",), ("site=b", "--as-written")):
+            site.command("forward", url_of(centre), "--tag", tag, "--once", *options)
+            assert exported(centre, "--tag", tag) == exported(site)
+        centre.command("write", "meter", "wh", "0.5")
+        assert "a float rounds: 1" in site.command("forward", url_of(centre), "--once").stderr

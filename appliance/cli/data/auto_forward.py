@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import socket
+from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -14,7 +16,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import ConnectedGroup, pass_connection
-from appliance.cli.data.forward import reading_options
+from appliance.cli.data.forward import reading_options, warn_if_nothing_matches
 from appliance.cli.output import Row, emit
 from appliance.cli.questions import ask_password, ask_secret_url
 from appliance.cli.resets import Options, duration_option, warn_of_resets
@@ -24,7 +26,7 @@ from appliance.forward.auto.settings import connector_of, settings_of
 from appliance.forward.forwarder import Settings
 from appliance.forward.forwarding import INTERVAL_S
 from appliance.forward.keys import ClusterKeys, find_head, find_name
-from appliance.forward.receiver import try_receiver
+from appliance.forward.receiver import Failure, try_receiver
 from appliance.forward.source import cluster_id_of
 from appliance.forwarding import Cause
 from appliance.limits import FORWARD_SETTING_BYTES_MAX
@@ -40,6 +42,8 @@ COLUMNS: Final = (
     *("name", "receiver", "state", "last_success", "waiting", "waiting_since", "refused", "lost"),
     *("last_error", "last_error_time", "not_sent"),
 )
+
+_CIRCLE_ADVICE: Final = "; let each cluster send only its own sensors, as with --sensor 'lake-*'"
 
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 
@@ -139,7 +143,11 @@ def on(
         tags=options.tags,
         as_written=as_written,
     )
-    settings = _try_with_secret(stored, cluster_id_of(connection), allows_loopback=earlier.allows_loopback)
+    reaches: list[str] = []
+    attempt = partial(
+        _try, cluster_id_of(connection), reaches.append, allows_loopback=earlier.allows_loopback
+    )
+    settings = _try_with_secret(stored, attempt)
     name = name or settings.default_name
     keys = ClusterKeys(connection)
     # An owner who names a receiver only now has run `forward` under the default name.
@@ -154,9 +162,18 @@ def on(
         start_unix_nano=start_ns,
         destination=settings.destination,
         adopt_name=next((one for one in adopt_names if find_head(keys, one)), ""),
+        reaches="".join(reaches),
     )
     response = connection.call(START_AUTO_FORWARD, request)
+    # Of two clusters that close a circle at once, the later one finds the other's `reaches` only now.
+    failure = attempt(settings)[0] if request.reaches and response.changed else None
+    if failure and failure.cause is Cause.CIRCLE:
+        connection.call(STOP_AUTO_FORWARD, auto_forward_pb2.StopAutoForwardRequest(name=name))
+        raise ConditionFailed(
+            f"{settings.receiver} takes no readings: {failure}. The forwarding to {name} is off{_CIRCLE_ADVICE}"
+        )
     note(f"the cluster forwards to {settings.receiver} as {name}{'' if response.changed else ' (unchanged)'}")
+    warn_if_nothing_matches(connection, settings.selection)
     _note_start(request, response)
     for before in earlier.receivers:
         if before.name == name:
@@ -187,7 +204,19 @@ def _note_start(
         note("it also sends the stored readings")
 
 
-def _try_with_secret(stored: StoredReceiver, cluster_id: str, *, allows_loopback: bool) -> Settings:
+def _try(
+    cluster_id: str, note_reaches: Callable[[str], None], settings: Settings, *, allows_loopback: bool
+) -> tuple[Failure | None, str]:
+    """Try the receiver once. Return why it would take no readings, as a failure and in words."""
+    connector = connector_of(settings.receiver, allows_loopback=allows_loopback)
+    site = settings.site(cluster_id, is_unattended=True)
+    failure = try_receiver(settings.receiver, connector, site, note_reaches)
+    return failure, connector.refusal if failure and failure.cause is Cause.ADDRESS_REFUSED else str(failure)
+
+
+def _try_with_secret(
+    stored: StoredReceiver, attempt: Callable[[Settings], tuple[Failure | None, str]]
+) -> Settings:
     """Try the receiver, and ask for a secret if it wants one and has got none. The secret is added to `stored`."""
     _settings(stored)  # A wrong URL is refused before any question.
     has_user = bool(urlsplit(stored.url).username) and not stored.token
@@ -195,8 +224,7 @@ def _try_with_secret(stored: StoredReceiver, cluster_id: str, *, allows_loopback
         stored.password = os.environ.get("INFLUX_PASSWORD", "") or _ask("Password")
     while True:
         settings = _settings(stored)
-        connector = connector_of(settings.receiver, allows_loopback=allows_loopback)
-        failure = try_receiver(settings.receiver, connector, settings.site(cluster_id, is_unattended=True))
+        failure, reason = attempt(settings)
         if failure is None:
             return settings
         wants_secret = failure.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -204,12 +232,11 @@ def _try_with_secret(stored: StoredReceiver, cluster_id: str, *, allows_loopback
             stored.token = _ask("Token").strip()
             if stored.token:
                 continue
-        reason = connector.refusal if failure.cause is Cause.ADDRESS_REFUSED else str(failure)
         advice = ""
         if wants_secret:
             advice = "; check the secret and the URL's path. A script pipes the secret into the command"
         elif failure.cause is Cause.CIRCLE:
-            advice = "; let each cluster send only its own sensors, as with --sensor 'lake-*'"
+            advice = _CIRCLE_ADVICE
         elif failure.cause is Cause.NEEDS_TLS:
             advice = "; begin the URL with https://"
         elif failure.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):

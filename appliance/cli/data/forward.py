@@ -23,6 +23,7 @@ from appliance.forward.receiver import parse_receiver
 from appliance.forward.source import Selection
 from appliance.forward.status_reports import reporting_status
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tools.calls.series import list_series
 from raftberry_grpc.connection import Connection
 
 
@@ -82,6 +83,11 @@ def reading_options(command: Command) -> Command:
     return command
 
 
+def warn_if_nothing_matches(connection: Connection, selection: Selection) -> None:
+    if selection != Selection() and not any(list_series(connection, selection.sensor, selection.metric)):
+        note(f"warning: no series matches {selection.sensor}/{selection.metric} so far")
+
+
 @click.command()
 @click.argument("url")
 @reading_options
@@ -126,6 +132,7 @@ def forward(
         say=note,
         connect=guard_secret(receiver),
     )
+    warn_if_nothing_matches(connection, settings.selection)
     with _stopping_at_signals(forwarder), reporting_status(connection, forwarder):
         forwarder.run()
 

@@ -69,10 +69,13 @@ class StatusKeeper:
         if status.waiting_since_unix_nano and name in self._stalled_since_ns:
             since_ns = min(status.waiting_since_unix_nano, self._stalled_since_ns[name])
             status = replace(status, waiting_since_unix_nano=since_ns)
+        if status.last_refused_unix_nano < before.last_refused_unix_nano:
+            status = replace(status, refusal_causes=before.refusal_causes)
         status = replace(
             status,
             refused_count=max(status.refused_count, before.refused_count),
             last_refused_unix_nano=max(status.last_refused_unix_nano, before.last_refused_unix_nano),
+            resent_unix_nano=max(status.resent_unix_nano, before.resent_unix_nano),
             lost_count=max(status.lost_count, before.lost_count),
             last_lost_unix_nano=max(status.last_lost_unix_nano, before.last_lost_unix_nano),
         )
@@ -141,5 +144,6 @@ def _kind(status: ForwardStatus) -> Hashable:
         bool(status.last_success_unix_nano),
         bool(status.refused_series_count),
         bool(status.refused_count),
+        status.refusal_causes,
         bool(status.lost_count),
     )

@@ -10,7 +10,7 @@ from appliance.ingest.http.tokens import RequestHead
 from appliance.ingest.influx.values import PRECISIONS, PRECISIONS_V3
 from appliance.names.buckets import Bucket
 from appliance.names.from_tags import sensor_name
-from appliance.names.sites import FROM_HEADER, Site
+from appliance.names.sites import FROM_HEADER, INTEGERS_HEADER, Site
 from appliance.node.access.access import Caller, token_of
 
 SEQUENCE_DIGITS_MAX: Final = 20
@@ -26,6 +26,9 @@ class WriteOptions(NamedTuple):
     site: Site | None = None
     """The cluster that forwards the lines, if one does."""
 
+    has_integers: bool = False
+    """Whether new series of numbers hold integers."""
+
     accepts_partial: bool = True
     """Whether the other lines are stored if one is unreadable or refused."""
 
@@ -33,7 +36,11 @@ class WriteOptions(NamedTuple):
 def options_of(request: RequestHead, caller: Caller) -> WriteOptions:
     """Return the options of a write to InfluxDB 1 or 2. Raises InvalidArgument."""
     return WriteOptions(
-        _unit_of(request, PRECISIONS), _sequence_of(request, caller), _bucket_of(request), _site_of(request)
+        _unit_of(request, PRECISIONS),
+        _sequence_of(request, caller),
+        _bucket_of(request),
+        _site_of(request),
+        INTEGERS_HEADER in request.headers,
     )
 
 
@@ -50,6 +57,7 @@ def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
         _sequence_of(request, caller),
         _bucket_of(request),
         _site_of(request),
+        INTEGERS_HEADER in request.headers,
         partial == "true",
     )
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 from msgspec import convert
 
 from appliance.errors import Overloaded
-from appliance.forwarding import Cause, ForwardStatus, failure_text
+from appliance.forwarding import ForwardStatus, cause_text, failure_text
 from appliance.limits import FORWARD_REPORTS_MAX
 from appliance.replication.parts import NodeParts
 from appliance.replication.status import Problem
@@ -32,17 +32,6 @@ LOSS_SHOWN_NS: Final = DAY_NS
 
 _CLOCK_STEP_NS: Final = 60 * SECOND_NS
 """The unit in which a reporter's clock is corrected. In a finer one, each report would differ by its delay."""
-
-_REFUSALS: Final = [
-    cause.name
-    for cause in (
-        Cause.REFUSES_LINES,
-        Cause.OTHER_TYPE,
-        Cause.NOT_PERMITTED,
-        Cause.SERIES_LIMIT,
-        Cause.BEYOND_RETENTION,
-    )
-]
 
 _PEER_FIELD: Final = "auto_forward"
 
@@ -132,21 +121,22 @@ def _stalled_text(who: str, status: ForwardStatus, now_ns: int, collects_ns: int
 def _refused_text(who: str, status: ForwardStatus, now_ns: int) -> str:
     facts = []
     if status.refused_series_count:
-        names = ", ".join(status.refused_series)
+        # A `forward` of 0.8.0 reports no causes.
+        causes = [*map(cause_text, status.refused_series_causes)]
+        causes += [f"status {status.refusal_status_code}"] * len(status.refused_series)
+        names = "; ".join(map("{}: {}".format, status.refused_series, causes))
         if status.refused_series_count > len(status.refused_series):
-            names += ", …"
+            names += "; …"
         count = counted(status.refused_series_count, "series", "series", spec=",")
+        facts.append(f"the receiver refuses {count} ({names}), whose readings wait")
+    last_ns = status.last_refused_unix_nano
+    if status.refused_count and status.resent_unix_nano < last_ns and now_ns - last_ns < LOSS_SHOWN_NS:
+        why = f" ({'; '.join(map(cause_text, status.refusal_causes))})" if status.refusal_causes else ""
         facts.append(
-            f"the receiver refuses {count} ({names}) with status {status.refusal_status_code}, whose readings wait"
+            f"the receiver has refused at least {counted(status.refused_count, spec=',')} for good{why}, "
+            f"the last at {_time_text(last_ns)}"
         )
-    if status.refused_count and now_ns - status.last_refused_unix_nano < LOSS_SHOWN_NS:
-        facts.append(
-            f"the receiver has refused at least {counted(status.refused_count, spec=',')} for good, "
-            f"the last at {_time_text(status.last_refused_unix_nano)}"
-        )
-    # A later outage takes the place of a refusal's cause.
-    cause = f". The last cause: {failure_text(status)}" if status.cause.upper() in _REFUSALS else ""
-    return f"{who}: {'; '.join(facts)}{cause}" if facts else ""
+    return f"{who}: {'; '.join(facts)}" if facts else ""
 
 
 def _lost_text(who: str, status: ForwardStatus, now_ns: int) -> str:

@@ -32,6 +32,7 @@ from appliance.limits import (
 from appliance.model import Position
 from appliance.names.globs import check_name, check_pattern, matcher
 from appliance.names.roll_ups import is_roll_up
+from appliance.names.sites import REACHES_CHARACTERS_MAX, REACHES_SUFFIX
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.forward.table import MarkTable
 from appliance.state.keys import KeyTable
@@ -169,6 +170,8 @@ class ForwardingTable:
             marks.adopt(change.adopt_key.removeprefix(KEY_PREFIX), position_id)
         if change.HasField("start_unix_nano"):
             self._put(position_id, START_SUFFIX, b"%d" % change.start_unix_nano, index)
+        if change.reaches:
+            self._put(position_id, REACHES_SUFFIX, change.reaches[:REACHES_CHARACTERS_MAX].encode(), index)
         if before is not None and before.position_id != position_id:
             self._retire(before, index)
         self.receivers[receiver.name] = receiver
@@ -284,9 +287,11 @@ def _check_size(size_bytes: int) -> None:
         raise limit_reached(f"a position has at most {FORWARD_POSITION_BYTES_MAX} bytes: it was not stored")
 
 
-def set_receiver(receiver: StoredReceiver, *, adopt_key: str = "", start_ns: int | None = None) -> Operation:
+def set_receiver(
+    receiver: StoredReceiver, *, adopt_key: str = "", start_ns: int | None = None, reaches: str = ""
+) -> Operation:
     change = forwarding_pb2.SetReceiver(
-        receiver=receiver.message(), adopt_key=adopt_key, start_unix_nano=start_ns
+        receiver=receiver.message(), adopt_key=adopt_key, start_unix_nano=start_ns, reaches=reaches
     )
     return Operation(change_forwarding=ChangeForwarding(set_receiver=change))
 

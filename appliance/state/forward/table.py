@@ -16,6 +16,7 @@ import numpy as np
 from google.protobuf.message import DecodeError
 
 from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotFound
+from appliance.forwarding import ForwardStatus
 from appliance.limits import FORWARD_COMMAND_POSITIONS_MAX, FORWARD_CONFIRMED_SERIES_MAX
 from appliance.names.globs import check_pattern
 from appliance.state.forward import marks
@@ -195,9 +196,10 @@ def _capture_of(position_id: int, position: MarkedPosition) -> PositionCapture:
 
 
 def check_confirmation(confirmation: ForwardConfirmation) -> None:
-    """Raise InvalidArgument unless it has sorted series, with a time and a count for each, and no text."""
-    if confirmation.totals.refused_series or confirmation.totals.cause:
-        raise InvalidArgument("totals", "they have only counts and times")
+    """Raise InvalidArgument unless it has sorted series, with a time and a count for each, and no names."""
+    totals = ForwardStatus.of(confirmation.totals)
+    if totals.refused_series or totals.cause:
+        raise InvalidArgument("totals", "they have only counts, times and the causes of refusals")
     count = len(confirmation.series)
     if (
         not count

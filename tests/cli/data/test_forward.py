@@ -147,7 +147,7 @@ def test_a_bad_line_that_comes_alone_is_skipped(node, raftberry: Raftberry, rece
     bad = line("kitchen", "temperature", THEN + 1)
     receiver.answer = lambda lines: (400, "unable to parse") if bad in lines else (204, "")
     result = raftberry("forward", receiver.url, "--once")
-    assert result.status == 0
+    assert result.status == 2
     assert f"refuses readings for good: {bad}" in result.err
 
 
@@ -542,3 +542,29 @@ def test_a_series_that_was_deleted_and_imported_again_gets_its_new_values(
     node.run(node.node.trim_log)
     assert "deleted" not in raftberry("forward", receiver.url, "--once").err
     assert list(receiver.lines)[-1] == f"temperature,sensor=kitchen value=-1.0 {THEN}"
+
+
+def test_a_type_conflict_fails_a_single_run_and_is_named_until_the_readings_are_sent_again(
+    node, raftberry: Raftberry, receiver
+):
+    write(node, "k", "hum", *range(THEN, THEN + 10))
+    conflict = 400, "partial write: field type conflict dropped=1"
+    receiver.answer = lambda lines: conflict if line("k", "hum", THEN + 3) in lines else (204, "")
+    first, repeat = (raftberry("forward", receiver.url, "--once") for _ in range(2))
+    assert (first.status, repeat.status) == (2, 0)
+    assert "9 in this run" in first.err
+    assert "0 in this run" in repeat.err
+    assert "earlier runs: it holds another type in that field" in repeat.err
+    receiver.answer = lambda _: (204, "")
+    assert (
+        "earlier runs" in raftberry("forward", receiver.url, "--once", "--from", str(THEN // 10**9 + 1)).err
+    )
+    for options in (("--from", str(THEN // 10**9)), ()):
+        assert "earlier runs" not in raftberry("forward", receiver.url, "--once", *options).err
+
+
+@pytest.mark.parametrize(("sensor", "is_told"), [("typo", True), ("kit*", False)])
+def test_a_selection_that_matches_nothing_is_named(node, raftberry: Raftberry, receiver, sensor, is_told):
+    write(node, "kitchen", "temperature", THEN)
+    said = raftberry("forward", receiver.url, "--once", "--sensor", sensor).err
+    assert (f"no series matches {sensor}/*" in said) == is_told
