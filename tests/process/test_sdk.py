@@ -107,7 +107,7 @@ forks.CANCEL_S_MAX, discovery.POLL_S = 120, 0.1
 silent = socket.create_server(("127.0.0.1", 0))
 fetch = discovery._fetch
 
-def fetch_from_a_silent_node(connection, haste):
+def fetch_from_a_silent_node(connection, request, haste):
     discovery._fetch = fetch
     connection.ready_channel("127.0.0.1:%d" % silent.getsockname()[1])
 
