@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from appliance import limits
 from appliance.cli.common import note
-from appliance.errors import RaftberryError
+from appliance.errors import PermissionDenied, RaftberryError
 from appliance.names.policies import Policy, PolicyIndex, RollUp
 from appliance.names.roll_ups import CalendarWidth, Width, rolled_from
 from appliance.rpc.methods import LIST_POLICIES
@@ -52,7 +52,13 @@ def warn_if_dropped(connection: Connection, sensor: str, metric: str, time_unix_
         if 0 < fetch_keep_times(connection).keep_ns_of(sensor, metric) < age_ns:
             note("warning: 1 reading is older than its retention policy keeps it, and will be dropped")
     except RaftberryError as error:
-        note(f"whether a retention policy will drop readings is not known: {error}")
+        note_unknown_retention(error)
+
+
+def note_unknown_retention(error: RaftberryError) -> None:
+    # The text of a refusal says that nothing was done, but the readings are written.
+    reason = "only an operator may see the policies" if isinstance(error, PermissionDenied) else error
+    note(f"whether a retention policy will drop readings is not known: {reason}")
 
 
 def _policy_of(message: policy_pb2.Policy) -> Policy:

@@ -36,7 +36,7 @@ from appliance.cli.data.importing.source import (
 )
 from appliance.cli.data.importing.zone import ask_zone, open_doubt
 from appliance.cli.questions import confirm
-from appliance.cli.retention_warning import KeepTimes
+from appliance.cli.retention_warning import KeepTimes, note_unknown_retention
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
 from appliance.names.roll_ups import format_width
@@ -440,6 +440,8 @@ def _check_roll_ups(connection: Connection, collected: Collected, writer: Import
         module = importlib.import_module("appliance.cli.data.importing.roll_ups")
         check: RollUpCheck = module.RollUpCheck(connection, KeepTimes(listing), time.time_ns())
         check.count_missed(collected, writer.chosen())
+    except PermissionDenied:
+        return None  # `_warn_of_retention` says so.
     except (RaftberryError, ZoneInfoNotFoundError) as error:
         note(f"whether the readings will be rolled up is not known: {error}")
         return None
@@ -465,7 +467,7 @@ def _warn_of_retention(
     try:
         dropped = find_dropped(connection, collected, time.time_ns(), zones)
     except RaftberryError as error:
-        note(f"whether a retention policy will drop readings is not known: {error}")
+        note_unknown_retention(error)
         return _Dropped()
     total = sum(count for _, count in dropped)
     if total:

@@ -26,11 +26,17 @@ def ask_zone(file_name: str, doubt: ZoneDoubt) -> Zone:
         choices = {"ZONE": "local times, with a ZONE such as Europe/Rome or +01:00", "UTC": "times in UTC"}
     else:
         choices = {own: "this machine's local time", "UTC": "times in UTC"}
+    reason = doubt.reason
+    if doubt.is_unnamed:
+        # Another zone would shift the readings against the stored ones, and replace those.
+        reason += ". Up to version 0.8.0, such times were imported as UTC"
+        del choices["UTC"]
+        choices = {"UTC": "times in UTC and to go on with such imports", **choices}
     options = ", or ".join(f"--timezone {zone} for {meaning}" for zone, meaning in choices.items())
     if not is_at_terminal():
-        raise RaftberryError(f"{file_name}: {doubt.reason}. Nothing was written: give {options}")
+        raise RaftberryError(f"{file_name}: {reason}. Nothing was written: give {options}")
     answers = ", or ".join(f"{zone} for {meaning}" for zone, meaning in choices.items())
-    answer = ask(f"{file_name}: {doubt.reason}.\nType {answers}: ", instead=options)
+    answer = ask(f"{file_name}: {reason}.\nType {answers}: ", instead=options)
     try:
         return parse_file_zone(answer)
     except ValueError as error:
