@@ -67,15 +67,15 @@ class Settings(Struct, frozen=True):
     def site(self, cluster_id: str, *, is_unattended: bool) -> Site:
         """Return how the cluster introduces itself to another.
 
-        It needs a name only where neither the names of its series nor a database tell it from other sites. A copy by
+        Its tags are its name. Without them, it needs one only where no database tells it from other sites. A copy by
         hand without a tag is a move, and joins the series that are there.
         """
         name = ""
-        if self.tags and self.as_written:
+        if self.tags:
             name = ",".join(
                 f"{tag}={value}".removeprefix("site=") for tag, value in sorted(self.tags.items())
             )
-        elif not self.tags and is_unattended and not self.receiver.names_database:
+        elif is_unattended and not self.receiver.names_database:
             name = cluster_id
         return Site(cluster_id, self.selection.sensor, self.selection.metric, name)
 

@@ -11,7 +11,8 @@ from typing import Final
 
 from appliance.forward.lines import PREFIX_CACHE_SIZE, Dialect, LineFormat, Unfit
 from appliance.names.from_tags import series_name
-from appliance.names.origins import PREFIX_TAG, FieldType, Origin
+from appliance.names.origins import PREFIX_TAG, FieldType, Origin, with_site_tags
+from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.names.twins import split_twin
 from appliance.util.shell import shell_word
@@ -77,13 +78,39 @@ class WrittenLineFormat(LineFormat):
 
     def _written_prefixes(self, readings: reading_pb2.Readings) -> dict[str, FieldType]:
         """Return a line prefix for each measurement and tag set that has written to a series."""
-        origins = self._apart(readings.sensor, self._origins_of(readings))
+        origins = self._apart(readings.sensor, self._origins_of(readings)) or self._roll_up_origins(readings)
         prefixes = self._prefixes(origins)
         if len(prefixes) > 1:
             self._say_once("a series with several origins is sent with each of them", readings)
-        if any(name in dict(origin.tags) for name, _ in self._tags for origin in origins):
+        has_same_tag = any(name in dict(origin.tags) for name, _ in self._tags for origin in origins)
+        if has_same_tag and self._dialect() is not Dialect.RAFTBERRY:
             self._say_once("a tag that was written is sent in place of a --tag of the same name", readings)
         return prefixes
+
+    def _roll_up_origins(self, readings: reading_pb2.Readings) -> tuple[Origin, ...]:
+        """Return the origins that make a roll-up that of its source at another Raftberry."""
+        source, width = rolled_from(readings.metric)
+        if width is None or self._dialect() is not Dialect.RAFTBERRY:
+            return ()
+        ending = readings.metric.removeprefix(source)
+        of_source = self._origins_of(reading_pb2.Readings(sensor=readings.sensor, metric=source))
+        origins = []
+        for origin in self._apart(readings.sensor, of_source):
+            measurement, tags, field, _ = origin
+            sent = self._sent_tags(origin)
+            sensor, metric = series_name(measurement, sent, field)
+            if series_name(measurement, sent, field + ending) == (sensor, metric + ending):
+                origins.append(Origin(measurement, tags, field + ending, FieldType.FLOAT))
+            else:
+                origins.append(Origin(measurement + ending, tags, field, FieldType.FLOAT))
+        return tuple(origins)
+
+    def _sent_tags(self, origin: Origin) -> dict[str, str]:
+        """Return the tags of a line. Another Raftberry finds a site's readings by its tags, so there these win."""
+        own, site = dict(origin.tags), dict(self._tags)
+        if own.keys() & site.keys() and self._dialect() is Dialect.RAFTBERRY:
+            return with_site_tags(own, site)
+        return site | own
 
     def _origins_apart(self, sensor: str, origins: tuple[Origin, ...]) -> tuple[Origin, ...]:
         """Tag the origins of a separated database, unless it is forwarded by itself."""
@@ -123,7 +150,7 @@ class WrittenLineFormat(LineFormat):
         """
         prefixes: dict[str, FieldType] = {}
         for origin in origins:
-            tags = sorted({**dict(self._tags), **dict(origin.tags)}.items())
+            tags = sorted(self._sent_tags(origin).items())
             prefix = self._line_prefix(origin.measurement, tags, origin.field)
             # Only a float holds the values of both types.
             prefixes[prefix] = FieldType.FLOAT if prefix in prefixes else origin.field_type

@@ -19,12 +19,14 @@ from typing import Final
 import numpy as np
 from msgspec import Struct, field
 
-from appliance.errors import ConditionFailed, SeriesLimitReached
+from appliance.errors import ConditionFailed, PermissionDenied, SeriesLimitReached
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.readings import FLOAT, INTEGER, STRING, Column, Field, Readings, Series
 from appliance.model import FLOAT_TYPE
 from appliance.names.origin_sets import unpack
-from appliance.names.twins import is_site, twin_of
+from appliance.names.roll_ups import rolled_from
+from appliance.names.twins import is_named_site, is_site, twin_of
+from appliance.node.access.access import Caller
 from appliance.node.span_deletes import delete_moved
 from appliance.node.standby import AnyNode
 from appliance.node.together import SERIES_AT_ONCE, all_of, for_each
@@ -56,12 +58,28 @@ class Writer(Struct, frozen=True):
     has_integers: bool = False
     """Whether the series of numbers that it creates hold integers."""
 
+    def check_write(self, caller: Caller, series: Series) -> None:
+        """Raise PermissionDenied unless the caller may write a series, or is a site that may write its twin of it.
+
+        Some names have no room for a site's tag, so a token can single out only their twins.
+        """
+        try:
+            caller.check_write(*series)
+        except PermissionDenied as error:
+            if not is_named_site(self.name):
+                raise
+            try:
+                caller.check_write(twin_of(series[0], self.name), series[1])
+            except PermissionDenied:
+                raise error from None
+            self.new_twins.add(series)
+
     def series_for(self, state: StateMachine, series: Series) -> Series:
         """Return the series to which this writer's readings for `series` go."""
         twin = twin_of(series[0], self.name), series[1]
         if not state.has_names(*twin):
             keys = key_of(*twin), text_key(key_of(*twin))
-            is_wanted = series in self.new_twins and not any(
+            is_wanted = (series in self.new_twins or self._is_kept_apart(state, series)) and not any(
                 state.holds_original(self.name, key) for key in keys
             )
             return twin if is_wanted else series
@@ -69,6 +87,21 @@ class Writer(Struct, frozen=True):
         originals = (state.find_series(*series, is_text=is_text) for is_text in (False, True))
         leavers = [state.settings.writers.handovers_of(one.series_ref).leaver for one in originals if one]
         return series if self.name in leavers else twin
+
+    def _is_kept_apart(self, state: StateMachine, series: Series) -> bool:
+        """Return whether this is a site that may not join a series. A roll-up goes with its source."""
+        if not is_site(self.name):
+            return False
+        sensor, metric = series
+        source = rolled_from(metric)[0]
+        found = (
+            state.find_series(sensor, name, is_text=is_text)
+            for name in {metric, source}
+            for is_text in (False, True)
+        )
+        return state.has_names(twin_of(sensor, self.name), source) or any(
+            state.settings.writers.is_foreign(self.name, one) for one in found if one
+        )
 
 
 class Conflicts:
@@ -124,7 +157,7 @@ class Conflicts:
         state, writer = self._node.state, self._writer.name
         series = state.series_by_ref(ref)
         obstacle = series and state.obstacle_for(series, writer, batch.times[at].min().item())
-        if series is None or obstacle in (None, Obstacle.HAS_TWIN):
+        if series is None or obstacle in (None, Obstacle.HAS_TWIN, Obstacle.FOREIGN):
             return at[:0]
         if obstacle is Obstacle.MOVING:
             await self._finish_move(ref)

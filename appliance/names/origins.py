@@ -5,6 +5,7 @@ Durable: tsdb/format/README.md shows the encoded form. Pure functions.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -13,6 +14,9 @@ _ESCAPED_NEWLINE: Final = b"\xff"
 
 PREFIX_TAG: Final = "raftberry_prefix"
 """Tells the forwarded lines of a separated database from equal ones of other databases, which would replace them."""
+
+OWN_TAG_PREFIX: Final = "raftberry_own_"
+"""Begins the key of a line's own tag that has made way for a site's tag of that key, on its way to a Raftberry."""
 
 
 class FieldType(IntEnum):
@@ -36,6 +40,26 @@ class Origin(NamedTuple):
     tags: tuple[tuple[str, str], ...]
     field: str
     field_type: FieldType
+
+
+def with_site_tags(own: Mapping[str, str], site: Mapping[str, str]) -> dict[str, str]:
+    """Return the tags of a line together with those of its site. `without_site_tags` undoes it."""
+    return {OWN_TAG_PREFIX * _makes_way(key, site) + key: value for key, value in own.items()} | dict(site)
+
+
+def without_site_tags(tags: Mapping[str, str], site: Collection[str]) -> dict[str, str]:
+    return {
+        key.removeprefix(OWN_TAG_PREFIX * _makes_way(key, site)): value
+        for key, value in tags.items()
+        if key not in site
+    }
+
+
+def _makes_way(key: str, site: Collection[str]) -> bool:
+    # A centre may forward in turn, with the same key.
+    while key not in site and key.startswith(OWN_TAG_PREFIX):
+        key = key.removeprefix(OWN_TAG_PREFIX)
+    return key in site
 
 
 def encode_source(measurement: str, tags: tuple[tuple[str, str], ...]) -> bytes:

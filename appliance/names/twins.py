@@ -64,6 +64,16 @@ def is_site(writer: str) -> bool:
     return writer.startswith(_SITE)
 
 
+def is_named_site(writer: str) -> bool:
+    return is_site(writer) and writer != UNNAMED_SITE
+
+
+def without_site(writer: str) -> str:
+    """Return the writer that a site was before it had a name."""
+    database = writer.partition("/")[2]
+    return f"{_DATABASE}{database}" if database else UNNAMED_SITE
+
+
 def may_be_unnamed_site(writer: str) -> bool:
     """Return whether a writer may be the same source as UNNAMED_SITE.
 

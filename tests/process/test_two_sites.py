@@ -5,7 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import httpx
+import pytest
 
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from tests.process.support.membership import restored
 from tests.process.support.nodes import Node, wait_for
 from tests.process.test_auto_forward import auto_forward, shown
@@ -93,3 +95,33 @@ def test_integers_arrive_exactly_and_as_integers_or_are_counted(tmp_path: Path) 
             assert exported(centre, "--tag", tag) == exported(site)
         centre.command("write", "meter", "wh", "0.5")
         assert "a float rounds: 1" in site.command("forward", url_of(centre), "--once").stderr
+
+
+@pytest.mark.parametrize("form", [(), ("--as-written",)])
+def test_totals_hold_from_a_site_to_the_centre_and_back(tmp_path: Path, form: tuple[str, ...]) -> None:
+    site, centre, spare = (Node(name, tmp_path / name / "data") for name in ("site", "centre", "spare"))
+    heads = ("kitchen value", "disk,host=pi,path=/ free", "flow,host=plc,site=barn value")
+    heads += ("°C,domain=sensor,entity_id=out value", "sensor.on,domain=sensor,entity_id=on value")
+    hour = THEN - THEN % HOUR_NS
+
+    def counts(node: Node) -> list[str]:
+        rows = node.command("query", "*", "*", "--aggregate", "count", "-o", "csv").stdout.splitlines()
+        return [row.rpartition(",")[2] for row in rows[1:] if "@1h" not in row]
+
+    with site, centre, spare:
+        for node in (site, centre, spare):
+            node.serve()
+        post(site, "\n".join(f"{head}=1 {hour + DAY_NS}" for head in heads))
+        windows = [
+            f"{hour},{sensor},{metric}@1h.{figure},{value}"
+            for _, sensor, metric, _ in (row.split(",") for row in exported(site)[:-1])
+            for figure, value in (("min", 2.0), ("max", 2.0), ("mean", 2.0), ("count", 10.0))
+        ]
+        text = "\n".join(["time,sensor,metric,value", *windows])
+        (tmp_path / "old.csv").write_text(text.replace(str(hour), "2023-11-14T22:00:00Z"))
+        site.command("import", str(tmp_path / "old.csv"), "--yes")
+        site.command("forward", url_of(centre), "--tag", "site=farm", "--once", *form)
+        centre.command("export", str(tmp_path / "back.csv"), "--tag", "site=farm")
+        spare.command("import", str(tmp_path / "back.csv"), "--yes")
+        assert counts(site) == counts(centre) == counts(spare) == ["11"] * len(heads)
+        assert exported(spare) == exported(site)

@@ -1,8 +1,9 @@
 """Which writer holds each series, so that two databases never mix their readings or replace each other's.
 
 The first writer of a series holds it, with any history whose writer is unknown. Another one may take it over
-(handovers.py). If a former holder returns before that is settled, the two are different sources. A write that is
-refused here changes nothing, and its node resolves the conflict (ingest/conflicts.py).
+(handovers.py), unless it is a site with a name. If a former holder returns before that is settled, the two are
+different sources. A write that is refused here changes nothing, and its node resolves the conflict
+(ingest/conflicts.py).
 
     key           value, after the format byte 1
     w CHUNK       the holders of 256 refs
@@ -23,14 +24,22 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.names.twins import UNNAMED_SITE, is_site, may_be_unnamed_site, split_twin, twin_of
+from appliance.names.twins import (
+    UNNAMED_SITE,
+    is_named_site,
+    is_site,
+    may_be_unnamed_site,
+    split_twin,
+    twin_of,
+    without_site,
+)
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.record_format import FORMAT, record_of
 from appliance.state.settings.handovers import mark_of, open_handovers, share_of
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
-from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of, text_key
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of, text_key
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1.command_pb2 import AddOrigins, ChangeHandovers, Handover, Handovers, WriterRecord
@@ -58,6 +67,9 @@ class Obstacle(Enum):
     """Some writer has not finished its move to its twin."""
 
     HAS_TWIN = auto()
+    FOREIGN = auto()
+    """It is a site with a name, and another writer holds the series."""
+
     OVERLAPS = auto()
     """It brings readings among those of another writer."""
 
@@ -116,6 +128,14 @@ class WriterTable:
     def is_holder(self, writer: str, ref: int) -> bool:
         return self._holder_of(ref) == mark_of(writer)
 
+    def is_foreign(self, writer: str, series: Series) -> bool:
+        """Return whether a writer is a site with a name, and the series is another's. It may be a resting one."""
+        own = _NO_HOLDER, mark_of(writer), mark_of(without_site(writer)), mark_of(UNNAMED_SITE)
+        if not is_named_site(writer) or self._holder_of(series.series_ref) in own:
+            return False
+        opened = open_handovers(self.handovers_of(series.series_ref).handovers, series)
+        return all(handover.former != mark_of(writer) for handover in opened)
+
     def handovers_of(self, ref: int) -> Handovers:
         """Return a copy of the handovers of a series."""
         return Handovers.FromString(self._records.values.get(_HANDOVERS + ref.to_bytes(8), FORMAT)[1:])
@@ -134,6 +154,8 @@ class WriterTable:
             return Obstacle.OVERLAPS if opened and first_time <= opened[0].since_unix_nano else None
         if has_twin(table, *series.names, writer):
             return Obstacle.HAS_TWIN
+        if self.is_foreign(writer, series):
+            return Obstacle.FOREIGN
         if self._is_free(series) or self._is_same_source(table, series, writer):
             return None
         if any(handover.former == mark_of(writer) for handover in opened):
@@ -188,6 +210,12 @@ class WriterTable:
                 self._put(ref, record)
             elif (series := series_by_ref(table, ref)) and split_twin(series.sensor)[1] == writer:
                 self._note_twin(writer)
+
+    def take_resting(self, table: SeriesTable, writer: str, sources: Iterable[Names]) -> None:
+        """Give a writer the free series of which there are only the roll-ups that it has brought."""
+        for names in sources:
+            if (series := table.find(*names)) and series.is_resting and self._is_free(series):
+                self._hold([series.series_ref], mark_of(writer))
 
     def take_imported(self, table: SeriesTable, origins: Iterable[AddOrigins.Added]) -> None:
         """Give the series that an import has begun to the writers that it names. Call it before they get origins."""
