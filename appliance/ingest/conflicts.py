@@ -58,8 +58,8 @@ class Writer(Struct, frozen=True):
     has_integers: bool = False
     """Whether the series of numbers that it creates hold integers."""
 
-    def check_write(self, caller: Caller, series: Series) -> None:
-        """Raise PermissionDenied unless the caller may write a series, or is a site that may write its twin of it.
+    def permitted_series(self, state: StateMachine, caller: Caller, series: Series) -> Series:
+        """Return the series to which the readings for `series` go. Raises PermissionDenied.
 
         Some names have no room for a site's tag, so a token can single out only their twins.
         """
@@ -73,8 +73,12 @@ class Writer(Struct, frozen=True):
             except PermissionDenied:
                 raise error from None
             self.new_twins.add(series)
+            if (found := self._series_for(state, series)) == series:
+                raise
+            return found
+        return self._series_for(state, series)
 
-    def series_for(self, state: StateMachine, series: Series) -> Series:
+    def _series_for(self, state: StateMachine, series: Series) -> Series:
         """Return the series to which this writer's readings for `series` go."""
         twin = twin_of(series[0], self.name), series[1]
         if not state.has_names(*twin):
