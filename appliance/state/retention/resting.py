@@ -9,9 +9,7 @@ Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from appliance.names.roll_ups import Width, roll_up_metric
+from appliance.names.roll_ups import roll_up_metric, rolled_from
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, kind_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.series.limit import is_roll_up_key
@@ -23,10 +21,9 @@ from appliance.tsdb.series.table import Remains, SeriesTable
 class RestingSeries:
     """Adds and ends resting series."""
 
-    def __init__(self, series: SeriesTable, rolled_from: Callable[[str], tuple[str, Width | None]]) -> None:
-        """Begin at the newest level. rolled_from: returns the source and the width of a roll-up's metric."""
+    def __init__(self, series: SeriesTable) -> None:
+        """Begin at the newest level."""
         self._series = series
-        self._rolled_from = rolled_from
         self.is_enabled = True
         """Whether the state has features.V0_9."""
 
@@ -71,7 +68,7 @@ class RestingSeries:
             if extra.roll_up is None or not key.endswith(b".count"):
                 continue
             sensor, metric = names_of(key)
-            source, width = self._rolled_from(metric)
+            source, width = rolled_from(metric)
             own = table.find(sensor, source)
             if width is None or (own is not None and own.value_type is not None):
                 continue
@@ -102,7 +99,7 @@ class RestingSeries:
 
     def _source_of(self, key: SeriesKey) -> Names:
         sensor, metric = names_of(key)
-        return sensor, self._rolled_from(metric)[0]
+        return sensor, rolled_from(metric)[0]
 
     def _with_roll_ups(self, sources: set[Names]) -> set[Names]:
         found = self._series.roll_ups_of(sources) if sources else ()

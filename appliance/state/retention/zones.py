@@ -12,10 +12,10 @@ from __future__ import annotations
 from itertools import pairwise
 
 from appliance.errors import InvalidArgument
-from appliance.names.roll_ups import CalendarWidth, Width
+from appliance.names.roll_ups import CalendarWidth, Width, usual_ns
 from appliance.state.retention.roll_up_windows import FixedWindows, RollUpWindows, ZonedWindows
 from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets
-from appliance.times.nanoseconds import DAY_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX
 from raftberry.internal.v1 import command_pb2
 
 
@@ -41,6 +41,13 @@ class ZoneTable:
         if width not in self._windows:
             self._windows[width] = ZonedWindows(CalendarWindows(width.step, self.offsets[width.zone]))
         return self._windows[width]
+
+    def latest_end_of(self, width: Width, begin: int) -> int:
+        """Return the end of a window. In an unknown zone, allow for a day of 25 hours and a month of 31 days."""
+        end = (
+            self.windows_of(width).end_of(begin) if self.knows(width) else begin + usual_ns(width) * 25 // 24
+        )
+        return min(end, TIME_MAX)
 
 
 def set_zone(zone: ZoneOffsets, *, replaces: bool = False) -> command_pb2.Operation:

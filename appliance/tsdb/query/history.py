@@ -297,6 +297,10 @@ class History:
                 finer = maxima
                 lacks_before = max(maxima.view.dropped_before, recorded_time(maxima.view))
         self.parts += [part for part in parts if part.start < part.end]
+        if own and own.first_time < own.dropped_before:
+            for part in parts:
+                if kept := list(_kept_between_windows(self.readings.of(own), part)):
+                    self.leave_out(*np.array(kept).T)
         if finer:
             self._oldest.append(_Oldest(finer, link.start, link.end, bool(sources.widths[link.series.names])))
 
@@ -432,6 +436,28 @@ def _kept_from(readings: SeriesReader, part: Part) -> int:
     if readings.view.first_time < dropped_before and not _seems_restored(readings, part):
         return int(readings.first_from(dropped_before, 1).times.max(initial=dropped_before))
     return _first_time(readings)
+
+
+def _kept_between_windows(readings: SeriesReader, part: Part) -> Iterator[tuple[int, int]]:
+    """Yield the spans [start, end) between two windows of a part that have readings, and are no holes.
+
+    A centre has them between the gaps that a site has filled with roll-ups.
+    """
+    kept, holes = readings.view.first_time, part.holes
+    if kept >= part.end:
+        return
+    previous = part.maxima.last_before(kept, 1).times
+    for piece in part.maxima.between(kept, part.end - 1):
+        begins = np.append(previous, piece.times)
+        previous = begins[-1:]
+        if len(begins) < 2:
+            continue
+        starts, ends = part.window_ends(begins)[:-1], begins[1:]
+        for start, end in np.array([starts, ends]).T[starts < ends].tolist():
+            if kept < end:
+                kept = int(readings.first_from(start, 1).times.min(initial=TIME_MAX))
+            if kept < end and not any(hole.start < end and start < hole.stop for hole in holes):
+                yield max(start, part.start), end
 
 
 def _seems_restored(readings: SeriesReader, part: Part) -> bool:
