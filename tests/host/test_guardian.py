@@ -65,3 +65,26 @@ def test_a_program_gets_no_second_ctrl_c_by_way_of_the_loader(monkeypatch):
     monkeypatch.setattr(signal, "sigwaitinfo", lambda _: next(arriving))
     received = guardian._received({signal.SIGINT}, loader_pid=7)
     assert list(islice(received, 2)) == [(signal.SIGINT, True), (signal.SIGINT, False)]
+
+
+BESIDE_A_STOPPED_PROCESS = """
+import os, psutil, signal, subprocess, time
+from appliance.host.programs.guardian import Guardian
+
+stopped = subprocess.Popen(["sleep", "600"], stdout=subprocess.DEVNULL)
+stopped.send_signal(signal.SIGSTOP)
+os.waitpid(stopped.pid, os.WUNTRACED)
+until_apart = 'while [ "$(cut -d" " -f5 /proc/$PPID/stat)" != $PPID ]; do sleep 0.01; done'
+guardian = Guardian(["sh", "-c", until_apart], os.environ, token_variable="TOKEN", grace_s=0, say=print)
+guardian.allow(1, time.clock_gettime(time.CLOCK_BOOTTIME) + 3_600)
+os.waitpid(guardian._pid, 0)
+print(psutil.Process(stopped.pid).status())
+stopped.kill()
+"""
+
+
+def test_the_end_of_a_program_hangs_up_no_group_that_has_a_stopped_process() -> None:
+    # A job of cron or systemd is such a group: no parent of its members is elsewhere in its session.
+    command = [sys.executable, "-c", BESIDE_A_STOPPED_PROCESS]
+    done = subprocess.run(command, start_new_session=True, capture_output=True, text=True, check=True)
+    assert done.stdout == "stopped\n"

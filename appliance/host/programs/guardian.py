@@ -158,8 +158,8 @@ def _guard(
         say(f"cannot start {error.filename}: {error.strerror}")
         return EXIT_CANNOT_START
     # The program stays in the command's group, with the terminal. A signal to that group must spare the guardian.
-    os.setpgid(0, 0)
-    signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+    # In the same session, the program's end could orphan the group, and the kernel would send it SIGHUP.
+    os.setsid()
     status, until_s = _follow_orders(orders, program.pid, until_s)
     _end_descendants(min(until_s, _now_s()) + grace_s)
     if status is None:
