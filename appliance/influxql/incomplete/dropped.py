@@ -97,6 +97,11 @@ def _about_readings(
     reading = [call for call in plan.all_calls() if isinstance(call.arguments[0], Name)]
     if scan.roll_ups and all(uses_roll_ups(plan, call) for call in reading):
         dropped_before = np.where(scan.roll_ups.is_read[own], TIME_MIN, dropped_before)
+    if scan.roll_ups and scan.roll_ups.whole_spans:
+        spans = map(scan.roll_ups.whole_spans.get, range(own.start, own.stop))
+        last = plan.statement.end_ns - 1
+        are_whole = [span is not None and span.first <= start_ns and last <= span.last for span in spans]
+        dropped_before = np.where(are_whole, TIME_MIN, dropped_before)
     if plan.calls and not computes:
         is_all_dropped = (dropped_before >= plan.statement.end_ns) | scan.are_empty[own]
         dropped_before = np.where(is_all_dropped, dropped_before, TIME_MIN)

@@ -308,6 +308,8 @@ class SeriesQuery:
         ]
         if self._rolled and self._all_go_on and Aggregation.INCREASE not in self.spec.aggregations:
             self._rolled.add_missing(report.caveats)
+        elif self._has_all_readings():
+            return
         elif self.spec.from_history or self._is_held:
             history.add_missing(report.caveats)
         elif self.spec.aggregations:
@@ -315,6 +317,22 @@ class SeriesQuery:
         if not self._all_go_on:
             for part in history.parts:
                 report.caveats.add_span(Reason.DROPPED, part.start, part.end)
+
+    def _has_all_readings(self) -> bool:
+        """Return whether roll-ups show that the range lacks no readings, nor the steps into it and out of it.
+
+        Dropped readings may have been imported again, and a site may send readings as well as their windows.
+        """
+        spec, readings = self.spec, self.readings
+        may_have_them = readings.view.first_time < readings.view.dropped_before
+        if not (may_have_them and spec.aggregations and self._sources and self._sources.has_roll_ups):
+            return False
+        first, last = spec.first, spec.last
+        if spec.from_history or self._is_held or not FROM_PREVIOUS.isdisjoint(spec.aggregations):
+            first = int(readings.last_before(first, 1, only_finite).times.max(initial=TIME_MIN))
+            last = int(readings.first_from(last, 1, only_finite).times.min(initial=TIME_MAX))
+        rolled = self._rolled_read(is_exact=True)
+        return rolled.is_counted(first, last) and not rolled.lost(first, last)
 
     def _report_coverage(self) -> None:
         """Record the span that the readings cover, and a SILENCE after the last one of a meter that is overdue."""

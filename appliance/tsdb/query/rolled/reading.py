@@ -144,6 +144,10 @@ class RolledRead:
         """Find what an aggregate of the readings alone lacks in first <= time <= last."""
         return self._lost(first, last, self._grid)
 
+    def is_counted(self, first: int, last: int) -> bool:
+        """Return whether windows count all readings that were dropped in first <= time <= last, so `lost` has all."""
+        return not any(span.start <= last and first < span.stop for span in self._coverage.missing)
+
     def lost_to_last(self, first: int, last: int) -> Lost:
         """Do as `lost` for a last value, which lacks nothing in a window that ends with kept readings."""
         if not self._parts:

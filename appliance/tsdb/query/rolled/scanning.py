@@ -72,6 +72,9 @@ class ScanRollUps:
         self.is_read = np.zeros(len(chosen), np.bool_)
         """Whether each series was read with its roll-ups. If so, `caveats` has what it lacks."""
 
+        self.whole_spans: dict[int, Span | None] = {}
+        """By position, a span in which a series has every reading that its windows count. None if it lacked some."""
+
         self.caveats = Caveats(TIME_MIN, TIME_MAX, 1)
         self.has_estimated_times = False
         """Whether the time of a minimum or maximum is only that of its roll-up's window."""
@@ -154,7 +157,11 @@ class ScanRollUps:
         """Find what a function of a series' readings lacks."""
         rolled = RolledRead(readings, self._sources(position), span, grid)
         first = max(span.first, self.starts.get(position, TIME_MIN))
-        return rolled.lost(first, span.last)
+        lost = rolled.lost(first, span.last)
+        may_have_all = readings.view.first_time < readings.view.dropped_before
+        is_whole = may_have_all and not lost and rolled.is_counted(first, span.last)
+        self.whole_spans[position] = self.whole_spans.get(position, span) if is_whole else None
+        return lost
 
     def check_times(self, statistics: Statistics, positions: list[int], groups: Positions) -> None:
         """Record whether an extreme's time lies where these series used roll-ups. groups: by position."""
