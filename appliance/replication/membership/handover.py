@@ -13,6 +13,7 @@ from appliance.consensus.fitness import FELT_DELAY_NS, UNFIT_MS, HandoverLimit, 
 from appliance.errors import ConditionFailed, NoLeader, NotApplied
 from appliance.model import MemberId
 from appliance.replication.parts import NodeParts
+from appliance.replication.retention.key_expiry import KeyExpiry
 from appliance.replication.scheduler import Event
 from appliance.replication.space.texts import refusal_text
 from appliance.replication.upkeep.housekeeping import Housekeeping
@@ -49,11 +50,13 @@ class Handover:
         node: NodeParts,
         housekeeping: Housekeeping,
         delay: WorkDelay,
+        expiry: KeyExpiry,
         has_caught_up: Callable[[MemberId], bool],
     ) -> None:
         self._node = node
         self._housekeeping = housekeeping
         self._delay = delay
+        self._expiry = expiry
         self._has_caught_up = has_caught_up
         self._asked_term = 0
         self._asked: list[MemberId] = []
@@ -128,7 +131,7 @@ class Handover:
             node.engine.step_down("disk_stalled")
 
     def _is_expiry_near(self) -> bool:
-        left_ns = self._node.state.next_expiry_elapsed_ns()
+        left_ns = self._expiry.next_due_ns
         return left_ns is not None and left_ns <= EXPIRY_NEAR_NS
 
     def _majority_with_space(self) -> list[MemberId]:
