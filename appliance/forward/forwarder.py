@@ -60,7 +60,7 @@ class Settings(Struct, frozen=True):
 
     @property
     def destination(self) -> str:
-        """What two forwardings of one name must have in common to share a position. It is stored, and has no secret."""
+        """The text that two forwardings of one name must share to use one position. It is stored, and has no secret."""
         choices = [self.receiver.database, self.selection.sensor, self.selection.metric, self.tags]
         return json.dumps([*choices, "as written"] if self.as_written else choices, sort_keys=True)
 

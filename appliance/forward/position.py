@@ -67,7 +67,7 @@ class Position:
 
         self._owed_count = 0
         self._hurried_count = 0
-        """Those of the owed confirmations that clear a part of a backlog."""
+        """The number of owed confirmations that clear a part of a backlog."""
 
     def add_marks(self, start_ns: int | None, *, is_new: bool) -> None:
         request = forward_marks_pb2.AddMarksRequest(

@@ -51,7 +51,7 @@ _new_value: Final[Callable[[tuple[Series, float | str, int | None]], Value]] = p
 
 
 class _Layout(Struct, frozen=True):
-    """What the parser has found in a form."""
+    """The result of parsing a form."""
 
     found: ParsedMessage
     series: list[Series]

@@ -40,7 +40,7 @@ class Loss(NamedTuple):
 
 
 class Listener(Struct):
-    """What has changed since a listing. Only the node that answered it has this, and `apply` never reads it."""
+    """The record of changes since a listing. Only the node that answered it has this, and `apply` never reads it."""
 
     run_id: int
     number: int
