@@ -20,9 +20,10 @@ _VISITOR_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 """Grafana sends these too, for the browsers that it has admitted itself. It removes _PROXY_HEADERS."""
 
 
-def is_proxied(headers: Mapping[str, str]) -> bool:
+def is_proxied(headers: Mapping[str, str], *, is_read: bool) -> bool:
     """Return whether a request says that a proxy has passed it on. The names of `headers` are in lower case."""
-    is_grafana = headers.get("user-agent", "").startswith("Grafana/")
+    # Any visitor can claim to be Grafana, which only reads.
+    is_grafana = is_read and headers.get("user-agent", "").startswith("Grafana/")
     return any(name in headers for name in _PROXY_HEADERS + (() if is_grafana else _VISITOR_HEADERS))
 
 
