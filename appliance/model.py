@@ -37,6 +37,9 @@ IMPORT_PRODUCER_PREFIX: Final = "import-"
 
 IMPORT_PRODUCER: Final = re.compile(f"{IMPORT_PRODUCER_PREFIX}[0-9a-f]{{32}}")
 
+COUNTER_PRODUCER_PREFIX: Final = "write-counter-"
+"""The start of the producer id by which `raftberry write` vouches for the unit of a time in 1970."""
+
 NODE_HOST = "raftberry.internal"
 """A host name in every node's certificate. Clients check it and the CA, because a node's address may change."""
 
