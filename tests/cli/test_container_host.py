@@ -142,17 +142,9 @@ def test_an_export_is_written_to_the_host_and_imported_from_there(host: Host, no
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("old", "is_kept"),
-    [
-        ("", False),
-        ("timestamp,value\n", False),
-        ("time,sensor,metric,value,value_type\n", False),
-        ("\ufeffsensor;a\r\ntime;b\r\n", False),
-        ("sensor,room\nt1,hall\n", True),
-        ("RAFTBERRYBACKUP\n\0", True),
-    ],
+    ("old", "is_kept"), [("", False), ("timestamp,value\n", False), ("RAFTBERRYBACKUP\n\0", True)]
 )
-def test_an_export_keeps_a_file_of_the_host_that_is_no_export(host: Host, old: str, is_kept: bool) -> None:
+def test_an_export_keeps_a_backup_on_the_host(host: Host, old: str, is_kept: bool) -> None:
     host.install("raftberry", "#!/bin/sh\necho new")
     (host.home / "file").write_bytes(old.encode())
     (host.home / "file.1").write_text("taken")

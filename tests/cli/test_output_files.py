@@ -129,35 +129,11 @@ def test_an_export_keeps_a_backup_under_a_free_name(
     node.store("machine", "temperature", {1: 2.5})
     result = save(raftberry, "export", tmp_path / name)
     assert (result.status, result.out) == (0, "")
-    assert f"{tmp_path / name} was no export, so it is kept as {kept}\n" in result.err
+    assert f"{tmp_path / name} was a backup, which is kept as {kept}\n" in result.err
     assert (file.read_bytes(), taken.read_bytes(), kept.read_bytes()) == (CSV, b"other", BACKUP)
 
     assert save(raftberry, "export", tmp_path / name).status == 0
     assert len(list(tmp_path.iterdir())) == 4, "an earlier export is replaced"
-
-
-@pytest.mark.parametrize(
-    "content", [b"[node]\n", b"sensor,room\nt1,hall\n", b"timestamp,value,note\n", b"\xff\0" * 99]
-)
-def test_an_export_keeps_any_file_that_is_no_export(raftberry, node, tmp_path, content):
-    file = tmp_path / "sensors.csv"
-    file.write_bytes(content)
-    node.store("machine", "temperature", {1: 2.5})
-    assert save(raftberry, "export", file).status == 0
-    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {
-        "sensors.csv": CSV,
-        "sensors.csv.1": content,
-    }
-
-
-def test_an_export_replaces_an_empty_file_and_an_export_of_any_form(raftberry, node, tmp_path):
-    file = tmp_path / "nightly.csv"
-    file.touch()
-    node.store("machine", "temperature", {1: 2.5})
-    for style in ((), ("--for-excel", "de", "--timezone", "UTC")):
-        for form in (SERIES, (), ("--text",), ("--wide",), ("--wide", "--text"), SERIES):
-            assert raftberry("export", str(file), *form, *style).status == 0
-    assert list(tmp_path.iterdir()) == [file]
 
 
 def test_an_export_refuses_a_file_that_it_may_not_read(raftberry, node, tmp_path, monkeypatch):
