@@ -69,9 +69,9 @@ def producer_window(patch: Patch) -> None:
 
 def producer_checkpoint(patch: Patch) -> None:
     """Write a producer to a checkpoint only after its first sequence, not after later ones."""
-    marking = "    self.dirty.add(key)\n"
+    marking = "self.dirty.add(key)"
     for name in ("record", "record_next"):
-        mutate(patch, ProducerTable, name, marking, f"    if producer.bits == 1:\n    {marking}")
+        mutate(patch, ProducerTable, name, marking, f"producer.bits == 1 and {marking}")
 
 
 def watch_resume(patch: Patch) -> None:

@@ -131,6 +131,6 @@ def test_a_token_takes_the_fast_path_only_while_no_other_has_a_record_of_its_pro
     producers = ProducerTable(producers_max=3)
     for producer_id, token in (("p", "old"), ("p", "new"), ("q", "")):
         producers.record(producer_id, 1, fingerprint=1, index=1, result=0, token=token)
-    assert not any(producers.record_next(key, 2, 1, 2, 0, b"s") for key in ("p*old", "p*new"))
+    assert list(producers.record_next([(key, 2, 1, 0, b"s") for key in ("p*old", "p*new")], 2)) == [0, 1]
     producers.record("r", 1, fingerprint=1, index=1, result=0)
-    assert producers.record_next("p*new", 2, 1, 2, 0, b"s")
+    assert not list(producers.record_next([("p*new", 2, 1, 0, b"s")], 2))
