@@ -18,6 +18,7 @@ from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError, Unauthenticated
 from appliance.node.access.access import Access, Caller, Everyone, TokenCaller, advising_write, token_of
+from appliance.rpc import Immediate
 from appliance.rpc.call import Metadata
 from appliance.rpc.methods import (
     LIST,
@@ -118,6 +119,8 @@ class GatedHandlers(grpc.GenericRpcHandler):
         except RaftberryError as error:
             return _refusal(error)
         _CALLER.set(caller)
+        if method == WRITE.path and isinstance(handler, Immediate):
+            return Immediate(handler.begin, readmit=caller.check)
         if caller.is_limited and isinstance(handler, grpc.RpcMethodHandler) and handler.response_streaming:
             return self._ending_with_token(handler, caller)
         return handler

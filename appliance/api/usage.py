@@ -10,7 +10,7 @@ from appliance.api.access import AUTHORIZATION_KEY
 from appliance.api.calls import Context
 from appliance.api.write.arrivals import host_of
 from appliance.node.standby import AnyNode
-from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, TRANSACT, WRITE, Token
+from appliance.rpc.methods import DELETE, LIST_ENDPOINTS, METHODS, PUT, TRANSACT, Token
 
 _OF_SENSORS: Final = frozenset(
     method.path
@@ -31,10 +31,6 @@ REFUSALS: Final = (
 def note_call(node: AnyNode, call: Context) -> None:
     """Record a call that has ended, or is still open."""
     address = host_of(call.peer())
-    # A sensor's further writes within a second say nothing new.
-    is_plain_write = address and call.method == WRITE.path and call.code() is StatusCode.OK
-    if is_plain_write and node.usage.is_repeated((call.peer(), call.invocation_metadata())):
-        return
     metadata = dict(call.invocation_metadata())
     agent = str(metadata.get("user-agent", ""))
     if not address:

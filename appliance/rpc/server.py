@@ -28,6 +28,9 @@ HEADS_AHEAD: Final = 128
 HOLD_S: Final = 0.1
 """How long a stop holds back new calls before it sends GOAWAY. A busy client makes its next call within this time."""
 
+ADMISSIONS_MAX: Final = 2_048
+"""The most connections whose handler is remembered. The core does not tell when one closes."""
+
 log = logging.getLogger(__name__)
 
 
@@ -46,10 +49,33 @@ class ImmediateStream(Struct, frozen=True):
 
 
 class Immediate(Struct, frozen=True):
-    """A unary method without a task. `begin(request, call)` returns at once, and the call must be ended later."""
+    """A unary method without a task. `begin(request, call)` returns at once, and the call must be ended later.
+
+    With `readmit`, the handler also gets the connection's next calls of this method with the same metadata, without
+    a lookup. It is called for each of them. If it raises, the handler is looked up anew.
+    """
 
     begin: Callable[[bytes, Call], None]
+    readmit: Callable[[], None] | None = None
     response_serializer: None = None
+
+
+class _Admission(Struct):
+    """The result of the lookup for a connection's last call whose handler has `readmit`."""
+
+    head: CallHead
+    readmit: Callable[[], None]
+    handler: Immediate
+    context: contextvars.Context
+
+    def covers(self, call: Call) -> bool:
+        if call.method != self.head.method or call.invocation_metadata() != self.head.invocation_metadata:
+            return False
+        try:
+            self.readmit()
+        except Exception:  # noqa: BLE001 - the lookup gives the reason
+            return False
+        return True
 
 
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any] | Immediate | ImmediateStream"
@@ -72,6 +98,7 @@ class Server:
         self._server = core.Server(tuple(options), False)
         self._server.register_completion_queue(self._completions.queue)
         self._calls: set[Call] = set()
+        self._admissions: dict[str, _Admission] = {}
         self._down: asyncio.Future[None] = self._loop.create_future()
         self._is_taking = False
         self._is_grace_over = False
@@ -157,9 +184,13 @@ class Server:
     def _dispatch(self, event: Any) -> None:
         call = Call(event, self._loop, self._completions, self._ended)
         self._calls.add(call)
+        if (admission := self._admissions.get(call.peer())) is not None and admission.covers(call):
+            call.receive(partial(self._begin, call, admission.handler, admission.context))
+            return
         context = contextvars.copy_context()
+        head = CallHead(call.method, call.invocation_metadata())
         try:
-            handler = context.run(self._find, call)
+            handler = context.run(self._find, head)
         except Exception as error:  # noqa: BLE001 - the top of a call
             self._fail(call, error)
             return
@@ -168,6 +199,10 @@ class Server:
             return
         call.serialize = handler.response_serializer
         if isinstance(handler, Immediate):
+            if handler.readmit is not None:
+                if len(self._admissions) >= ADMISSIONS_MAX:
+                    self._admissions.clear()
+                self._admissions[call.peer()] = _Admission(head, handler.readmit, handler, context)
             call.receive(partial(self._begin, call, handler, context))
         elif isinstance(handler, ImmediateStream):
             self._begin_stream(call, handler, context)
@@ -176,8 +211,7 @@ class Server:
         else:
             call.receive(lambda data: self._received(call, handler, data, context))
 
-    def _find(self, call: Call) -> Handler | None:
-        head: Any = CallHead(call.method, call.invocation_metadata())
+    def _find(self, head: Any) -> Handler | None:
         for handlers in self._handlers:
             if (handler := handlers.service(head)) is not None:
                 return handler

@@ -187,6 +187,33 @@ async def test_a_stream_checks_each_request_and_notices_a_revoked_token(secured:
     stream.cancel()
 
 
+@pytest.mark.parametrize("is_narrowed", [False, True], ids=["revoked", "narrowed"])
+async def test_the_next_write_on_a_connection_notices_a_changed_token(
+    secured: Api, is_narrowed: bool
+) -> None:
+    writer = secured.using("writer")
+    with patch.object(Access, "authorize", autospec=True, side_effect=Access.authorize) as authorize:
+        for _ in range(3):
+            await writer.call(WRITE, readings=readings("greenhouse"))
+    assert authorize.call_count == 1
+    if is_narrowed:
+        narrow = CreateToken(name="writer", hash=hash_token("writer"), write=("shed/*",))
+        await secured.node.commit(command_pb2.Operation(create_token=narrow))
+    else:
+        await secured.using("operator").call(REVOKE_TOKEN, name="writer")
+    code = (await writer.refusal(WRITE, readings=readings("greenhouse"))).code()
+    assert code is (grpc.StatusCode.PERMISSION_DENIED if is_narrowed else grpc.StatusCode.UNAUTHENTICATED)
+
+
+async def test_a_write_lends_its_rights_to_no_other_call_on_its_connection(secured: Api) -> None:
+    await secured.using("operator").call(WRITE, readings=readings("kitchen"))
+    assert await code_of(secured, WRITE.path) is grpc.StatusCode.UNAUTHENTICATED
+    refusal = await secured.using("writer").refusal(WRITE, readings=readings("kitchen"))
+    assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED
+    refusal = await secured.using("writer").refusal(REVOKE_TOKEN, name="operator")
+    assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED
+
+
 async def first_message(api: Api, method: Method, **fields: Any) -> Any:
     """Return the first message of a watch that begins before the last entry."""
     watch = api.stream(method, after_index=api.node.state.position.index - 1, **fields)

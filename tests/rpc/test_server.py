@@ -84,6 +84,15 @@ async def test_a_method_without_a_task_can_answer_later(serve: Serve) -> None:
     assert await answer == b"!"
 
 
+async def test_the_memory_of_admitted_connections_is_bounded(serve: Serve, monkeypatch) -> None:
+    monkeypatch.setattr("appliance.rpc.server.ADMISSIONS_MAX", 2)
+    served = await serve(call=Immediate(lambda request, call: call.finish(request), readmit=lambda: None))
+    for port in range(5):
+        monkeypatch.setattr(Call, "peer", lambda _, port=port: f"ipv4:127.0.0.1:{port}")
+        assert await served.unary()(b"?") == b"?"
+        assert 0 < len(served.server._admissions) <= 2
+
+
 @pytest.mark.slow
 async def test_a_thousand_calls_at_once_each_get_their_own_answer(serve: Serve) -> None:
     served = await serve(call=Immediate(lambda request, call: call.finish(request)))
