@@ -8,12 +8,11 @@ Invariant: memory is bounded. Sans-IO; loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable, Iterable
 from typing import Final
 
 from msgspec import Struct
 
-from appliance.replication.writes.outcome import Done, Outcome
 from appliance.replication.writes.senders import REMEMBERED_MAX, Connection, subject_of
 from appliance.state.write_operations import SmallWrite, Submission
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
@@ -22,7 +21,7 @@ SHARED_NS: Final = 10 * SECOND_NS
 """The time for which a connection counts as shared after two of its writes have overlapped."""
 
 
-class _Activity(Struct):
+class _Activity(Struct, gc=False):
     """The writes on one connection, or to one set of series."""
 
     last_ns: int = -TIME_MAX
@@ -30,17 +29,24 @@ class _Activity(Struct):
     shared_until_ns: int = 0
 
 
+class Pause(Struct, gc=False):
+    """The pause before one write. It ended when the write arrived."""
+
+    duration_ns: int
+    ended_ns: int
+    line: _Activity
+    sender: _Activity
+
+
 class Pauses:
-    def __init__(self, now_ns: Callable[[], int]) -> None:
-        self._now_ns = now_ns
+    def __init__(self) -> None:
         self._activities: dict[Hashable, _Activity] = {}
 
-    def measure(self, connection: Connection | None, operation: Submission, done: Done) -> tuple[int, Done]:
-        """Return the pause before a write, and a wrapper of `done` that notes the answer.
+    def measure(self, connection: Connection | None, operation: Submission, now_ns: int) -> Pause:
+        """Return the pause before a write. Pass it to `begin_pauses` when the write is answered.
 
         Operations of one kind without a connection count as if they had the same.
         """
-        now_ns = self._now_ns()
         activities = self._activities
         if len(activities) >= REMEMBERED_MAX:
             activities.clear()
@@ -54,13 +60,14 @@ class Pauses:
             origin = connection.address if connection else key
             series = hash((origin, subject_of(operation)))
             sender = activities.setdefault(series, _Activity(line.last_ns))
-        pause_ns = now_ns - sender.last_ns
+        pause = Pause(now_ns - sender.last_ns, now_ns, line, sender)
         line.last_ns = sender.last_ns = now_ns
         line.is_waiting = True
+        return pause
 
-        def answer(outcome: Outcome) -> None:
-            line.last_ns = sender.last_ns = self._now_ns()
-            line.is_waiting = False
-            done(outcome)
 
-        return pause_ns, answer
+def begin_pauses(answered: Iterable[Pause], now_ns: int) -> None:
+    """Begin the next pause of each sender whose write was answered."""
+    for pause in answered:
+        pause.line.last_ns = pause.sender.last_ns = now_ns
+        pause.line.is_waiting = False

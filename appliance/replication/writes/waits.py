@@ -6,11 +6,10 @@ The age of the oldest write would not show that: callers give up at their deadli
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from appliance.errors import NoLeader, OutcomeUnknown, Overloaded
-from appliance.replication.writes.outcome import Done, Outcome
+from appliance.replication.writes.outcome import Outcome
 from appliance.times.nanoseconds import SECOND_NS
 
 PROMPT_NS_MAX: Final = 5 * SECOND_NS
@@ -35,20 +34,17 @@ class Waits:
             return now_ns - self._since_ns
         return max(0, self._failed_ns - self._since_ns) if now_ns < self._failed_ns + RETRY_WITHIN_NS else 0
 
-    def measure(self, done: Done, *, has_callers: bool) -> Done:
-        """Return a wrapper of a new write's `done` that notes the answer. has_callers: other writes wait."""
-        now_ns = self._now_ns()
-        if not has_callers and now_ns >= self._continues_until_ns:
+    def note_first_caller(self, now_ns: int) -> None:
+        """Note a write that arrives while no other waits."""
+        if now_ns >= self._continues_until_ns:
             self._since_ns = now_ns
-        return partial(self._answer, done, now_ns)
 
     def note_failure(self) -> None:
         """Note that a write has missed its deadline, or was refused because too many wait at the leader."""
         self._failed_ns = self._now_ns()
         self._continues_until_ns = self._failed_ns + RETRY_WITHIN_NS
 
-    def _answer(self, done: Done, submitted_ns: int, outcome: Outcome) -> None:
-        now_ns = self._now_ns()
+    def note_answer(self, outcome: Outcome, submitted_ns: int, now_ns: int) -> None:
         if isinstance(outcome, (NoLeader, OutcomeUnknown)):
             self.note_failure()
         elif now_ns - submitted_ns > PROMPT_NS_MAX:
@@ -56,4 +52,3 @@ class Waits:
         elif not isinstance(outcome, Overloaded):  # a quick refusal does not show that writes commit
             self._continues_until_ns = 0
             self._since_ns = now_ns
-        done(outcome)

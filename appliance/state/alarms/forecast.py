@@ -49,6 +49,10 @@ class AlarmForecast:
         self._rules = rules
         self._instances = instances
 
+    @property
+    def has_rules(self) -> bool:
+        return bool(self._rules.states)
+
     def change_by(self, submission: Submission) -> AlarmChange:
         """Predict whether an operation would turn an alarm instance bad or good. Writes of keys never do."""
         if not self._rules.states:

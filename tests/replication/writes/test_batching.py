@@ -10,14 +10,16 @@ from random import Random
 import pytest
 
 from appliance.replication.writes.batching import (
+    FORWARD_LEAD_NS,
     FORWARD_WINDOW_NS,
+    KEY_PAUSE_NS_MAX,
     ROUNDS_PER_WINDOW,
     SLOW_WINDOW_NS_MIN,
     WINDOW_NS_MAX,
     WINDOW_NS_MIN,
     Batching,
 )
-from appliance.replication.writes.pauses import Pauses
+from appliance.replication.writes.pauses import Pauses, begin_pauses
 from appliance.replication.writes.senders import REMEMBERED_MAX, Connection
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import MILLISECOND_NS, cluster, put
@@ -30,10 +32,11 @@ PORTS = {"own": lambda sender, _: sender, "shared": lambda *_: 0, "new": lambda 
 def rates(pauses_ms, ports="own", seconds=10, round_ns=ROUND_NS):
     """Return the commits per second, and the writes of the first sender. Each pauses after its answer."""
     random, batching, queue, in_flight, counts = Random(1), Batching(), [], [], Counter()
-    pauses = Pauses(lambda: now_ns)
+    pauses = Pauses()
     events = sorted((random.randrange(ms * MILLISECOND_NS), "write", n) for n, ms in enumerate(pauses_ms))
 
-    def answered(sender, _):
+    def answered(sender, pause):
+        begin_pauses([pause], now_ns)
         counts[sender] += 1
         pause_ns = int(pauses_ms[sender] * MILLISECOND_NS * random.uniform(0.8, 1.2))
         heappush(events, (now_ns + pause_ns, "write", sender))
@@ -42,16 +45,14 @@ def rates(pauses_ms, ports="own", seconds=10, round_ns=ROUND_NS):
         now_ns, kind, sender = heappop(events)
         if kind == "write":
             connection = Connection("host", PORTS[ports](sender, now_ns))
-            pause_ns, done = pauses.measure(
-                connection, one_number(sender + 1 << 2, 1, 1), partial(answered, sender)
-            )
-            batching.add(pause_ns)
-            queue.append(done)
+            pause = pauses.measure(connection, one_number(sender + 1 << 2, 1, 1), now_ns)
+            batching.add(pause.duration_ns)
+            queue.append((sender, pause))
         elif kind == "commit":
             counts[kind] += 1
             batching.committed(now_ns)
             while in_flight:
-                in_flight.pop()(None)
+                answered(*in_flight.pop())
         if in_flight or not queue:
             continue
         if (due_ns := batching.due_ns(len(queue))) <= now_ns:
@@ -151,10 +152,62 @@ def test_a_follower_forwards_soon_also_if_it_led_before():
     assert batching.forward_ns(1, 1, 0) == 0, "a caller who is alone never waits"
 
 
+def follower_after_entry(answered_count):
+    """Return a follower's queue with the write of a slow sensor. An entry was applied at the time 0."""
+    batching = Batching()
+    batching.applied(answered_count, 0)
+    batching.add(SECOND_NS)
+    return batching
+
+
+def test_a_follower_holds_the_writes_of_slow_sensors_until_the_leaders_window_nearly_ends():
+    end_ns = SLOW_WINDOW_NS_MIN - FORWARD_LEAD_NS
+    assert follower_after_entry(3).forward_ns(1, 1, end_ns - 1) == end_ns
+    assert follower_after_entry(3).forward_ns(1, 1, end_ns) == 0
+    assert follower_after_entry(1).forward_ns(1, 1, 0) == 0
+
+
+@pytest.mark.parametrize(
+    ("answered_count", "pause_ns", "is_urgent"),
+    [(2, SECOND_NS, False), (9, KEY_PAUSE_NS_MAX, False), (9, SECOND_NS, True)],
+    ids=["all have come", "quick", "urgent"],
+)
+def test_a_write_that_the_leader_would_not_keep_waiting_ends_a_followers_hold(
+    answered_count, pause_ns, is_urgent
+):
+    batching = follower_after_entry(answered_count)
+    batching.add(pause_ns, is_urgent=is_urgent)
+    assert batching.forward_ns(2, 2, 0) == 0
+
+
+@pytest.mark.slow
+def test_sensors_that_write_every_second_share_frames_and_wait_for_one_window():
+    with cluster() as made:
+        made.elect()
+        cores, waits_ns = [machine.core for machine in made.machines.values()], []
+        phases_ms = Random(1).sample(range(500), 150)
+
+        def answered(begin_ns, _):
+            waits_ns.append(made.clock.now_ns - begin_ns)
+
+        for time_ms in range(1_000):
+            if time_ms == 500:
+                made.sent.clear()
+                waits_ns.clear()
+            if time_ms % 500 in phases_ms:
+                sensor, now_ns = phases_ms.index(time_ms % 500), made.clock.now_ns
+                write = one_number(sensor + 1 << 2, 1, 1)
+                done = partial(answered, now_ns)
+                cores[sensor % 3].submit(write, now_ns + 10 * SECOND_NS, done, Connection(sensor, 0))
+            made.run_for(1)
+        assert sum(frame.HasField("forward") for *_, frame in made.sent) < 70, "of 100 writes"
+        assert sorted(waits_ns)[len(waits_ns) * 9 // 10] <= SLOW_WINDOW_NS_MIN
+
+
 def test_the_memory_of_pauses_is_bounded():
-    pauses = Pauses(lambda: 0)
+    pauses = Pauses()
     for port in range(2 * REMEMBERED_MAX):
-        pauses.measure(Connection("host", port), put(), print)
+        pauses.measure(Connection("host", port), put(), 0)
     assert len(pauses._activities) <= REMEMBERED_MAX + 1
 
 

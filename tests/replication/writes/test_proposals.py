@@ -9,6 +9,7 @@ from appliance.limits import PROPOSALS_PENDING_MAX
 from appliance.model import MemberId, Verdict
 from appliance.replication.writes.next_entry import NextEntry
 from appliance.replication.writes.outcome import Outcome
+from appliance.replication.writes.pauses import Pauses
 from appliance.replication.writes.proposals import Proposals
 from appliance.state import OperationResult
 from appliance.state.write_operations import GATHERED_MAX, SmallWrite, gathered_writes
@@ -16,6 +17,7 @@ from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import columns
 
 ME = MemberId(7)
+PAUSE = Pauses().measure(None, command_pb2.Operation(), 0)
 
 
 def unnamed(operation: command_pb2.Operation) -> command_pb2.Operation | None:
@@ -31,10 +33,10 @@ def put(key: str = "k", sequence: int = 0) -> command_pb2.Operation:
 
 
 def make(*operations: command_pb2.Operation) -> tuple[Proposals, list[Outcome]]:
-    proposals = Proposals(ME, 99, unnamed)
+    proposals = Proposals(ME, 99, unnamed, lambda *_: None)
     outcomes: list[Outcome] = []
     for operation in operations:
-        proposals.submit(operation, 1_000, outcomes.append)
+        proposals.submit(operation, 1_000, outcomes.append, PAUSE)
     return proposals, outcomes
 
 
@@ -176,9 +178,9 @@ def test_a_write_that_a_snapshot_may_hold_is_never_said_to_be_not_applied(end: s
 
 @pytest.mark.slow
 def test_deadlines_of_finished_writes_do_not_pile_up() -> None:
-    proposals = Proposals(ME, 99, unnamed)
+    proposals = Proposals(ME, 99, unnamed, lambda *_: None)
     for _ in range(10_000):
-        proposals.submit(put(), 10**18, lambda _: None)
+        proposals.submit(put(), 10**18, lambda _: None, PAUSE)
         proposals.applied(take(proposals, 1, is_forwarded=False)[0], applied(2))
     assert len(proposals._deadlines) < 2_000
 
@@ -197,10 +199,10 @@ def test_a_refused_write_is_queued_again_and_an_overload_is_told() -> None:
 def test_more_than_the_bound_is_refused_at_once() -> None:
     proposals, _ = make(*[put() for _ in range(PROPOSALS_PENDING_MAX)])
     with pytest.raises(Overloaded, match=str(PROPOSALS_PENDING_MAX)):
-        proposals.submit(put(), 1_000, lambda _: None)
+        proposals.submit(put(), 1_000, lambda _: None, PAUSE)
     number, _ = take(proposals, 1, is_forwarded=False)
     proposals.applied(number, applied(2))
-    proposals.submit(put(), 1_000, lambda _: None)
+    proposals.submit(put(), 1_000, lambda _: None, PAUSE)
 
 
 def test_a_node_that_stops_tells_every_caller_an_outcome() -> None:
@@ -234,9 +236,11 @@ def test_a_refusal_of_a_write_that_was_sent_twice_is_ignored() -> None:
 def test_a_write_is_sent_again_by_name_when_its_series_was_deleted() -> None:
     by_number = command_pb2.Operation(write_one=command_pb2.WriteOne(series=4, value=1))
     by_name = command_pb2.Operation(write=command_pb2.WriteReadings(columns=[columns([1], [2.0])]))
-    proposals = Proposals(ME, 99, lambda operation: by_name if operation == by_number else None)
+    proposals = Proposals(
+        ME, 99, lambda operation: by_name if operation == by_number else None, lambda *_: None
+    )
     outcomes: list[Outcome] = []
-    proposals.submit(by_number, 1_000, outcomes.append)
+    proposals.submit(by_number, 1_000, outcomes.append, PAUSE)
     first, _ = take(proposals, 1, is_forwarded=False)
     proposals.applied(first, applied(5, SeriesGone("deleted")))
     assert not outcomes
@@ -271,8 +275,8 @@ def test_an_operation_gathers_a_limited_number_of_writes(more: int, counts: list
 
 def test_a_gathered_write_has_its_own_deadline_and_is_sent_again_under_its_own_number() -> None:
     proposals, outcomes = make(small(1))
-    proposals.submit(small(2), 5, outcomes.append)
-    proposals.submit(small(3), 1_000, outcomes.append)
+    proposals.submit(small(2), 5, outcomes.append, PAUSE)
+    proposals.submit(small(3), 1_000, outcomes.append, PAUSE)
     gather_all(proposals, 1)
     proposals.expire(5, "late")
     assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
