@@ -134,8 +134,8 @@ async def _would_keep_deleted(
     holds_kept = await first_result(node, replace(counting, start=first, end=min(span.last, window.last) + 1))
     if window.first < dropped_before:
         return holds_kept is not None
-    if holds_kept:
-        # The window is computed again. Or it was imported, and does not count these readings.
+    if holds_kept and not (series and window.first in series.brought):
+        # The window is computed again, or no aggregate uses it.
         return False
     kept = await first_result(node, counting)
     return kept is None or float(kept.value) < stored_count

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from appliance.errors import ConditionFailed
 from appliance.model import FLOAT_TYPE, TEXT_TYPE, Position
 from appliance.names.globs import literal_prefix, matcher
-from appliance.names.roll_ups import ALL_FIGURES, Width, roll_up_metric
+from appliance.names.roll_ups import ALL_FIGURES, Width, is_allowed, roll_up_metric
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
@@ -167,12 +167,18 @@ async def _cut_windows(node: AnyNode, info: SeriesInfo, span: Span) -> list[_Cut
     retention = node.state.retention
     series = node.state.find_series(info.sensor, info.metric, is_text=info.value_type is TEXT_TYPE)
     policy = retention.policies.find(info.sensor, info.metric)
-    if series is None or policy is None or not retention.guards_roll_ups(series, policy):
+    if series is None:
         return []
+    is_guarded = policy is not None and retention.guards_roll_ups(series, policy)
+    widths = [roll_up.width for roll_up in policy.roll_ups] if policy and is_guarded else []
+    if series.brought:
+        # No policy may compute these again. But queries would take them for readings that the series lacks.
+        stored = node.state.corrections.roll_ups_of([series.names]).get(series.names, [])
+        widths += filter(None, (retention.policies.rolled_from(one.metric)[1] for one in stored))
     ends = max(span.first, series.first_time), min(span.last, series.last_time)
     dropped_before = series.dropped_before
     found: list[_CutWindow] = []
-    for width in (roll_up.width for roll_up in policy.roll_ups):
+    for width in filter(is_allowed, dict.fromkeys(widths)):
         windows = retention.policies.zones.windows_of(width)
         for begin in sorted(set(map(windows.begin_of, ends))):
             window = Span(begin, min(windows.end_of(begin) - 1, TIME_MAX))

@@ -12,8 +12,8 @@ _WITHOUT_RESTART = ("export/*", "import/*", "influxql/*", "views/*")
 """These read readings or parse files. What they store, others store too, and a restart is a third of their cost."""
 
 _WITH_OWN_RECORDS = (
-    "import/origins.txt", "import/roll_ups.txt", "influxql/databases.txt", "influxql/twins.txt",
-    "views/views_and_prices.txt",
+    "import/filled_gaps.txt", "import/origins.txt", "import/roll_ups.txt", "influxql/databases.txt",
+    "influxql/twins.txt", "views/views_and_prices.txt",
 )  # fmt: skip
 assert all((Path(__file__).parent / name).exists() for name in _WITH_OWN_RECORDS), (
     "a renamed file must keep its restart"

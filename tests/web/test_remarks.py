@@ -49,6 +49,10 @@ def remarks_on(folder: Path, *answers: dict[str, object]) -> object:
             ],
         ),
         ({"rolled_ms": [3_600_000]}, ["kitchen t has only its hourly averages left."]),
+        (
+            {"rolled_ms": [3_600_000], "fills_gaps": True},
+            ["Where kitchen t has no readings, the chart uses its hourly averages."],
+        ),
         ({"exists": False, "times_ms": []}, ["There is no series kitchen t."]),
         ({"times_ms": []}, ["kitchen t has no readings in this span."]),
         ({"times_ms": [], "step_ms": 10}, ["kitchen t has only NaN in this span."]),

@@ -94,6 +94,8 @@ def _about_readings(
     computes = computes or any(call.name != "last" or plan.statement.window_ns for call in plan.calls)
     own = slice(plan.first_position, plan.first_position + len(plan.series))
     dropped_before = scan.dropped_before[own]
+    if scan.roll_ups:
+        dropped_before = np.maximum(dropped_before, scan.roll_ups.lost_before[own])
     reading = [call for call in plan.all_calls() if isinstance(call.arguments[0], Name)]
     if scan.roll_ups and all(uses_roll_ups(plan, call) for call in reading):
         dropped_before = np.where(scan.roll_ups.is_read[own], TIME_MIN, dropped_before)

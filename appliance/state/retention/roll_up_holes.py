@@ -1,19 +1,18 @@
 """Records the *holes* of roll-ups: spans whose readings were dropped while no policy had the roll-up.
 
-So is a span for which a site has sent only wider windows. Queries could not tell either from one in which the sensor
-sent nothing. The starts and ends of the holes alternate in `rolled_from` of the roll-up's minima. Loop thread only.
+Once a policy has it again, queries could not tell such a span from one in which the sensor sent nothing. The starts and
+ends of the holes alternate in `rolled_from` of the roll-up's minima. Loop thread only.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
-from typing import Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final
 
 from appliance.names.policies import Policy
-from appliance.names.roll_ups import Width, is_allowed, roll_up_metric, rolled_from, usual_ns, width_key
+from appliance.names.roll_ups import Width, is_allowed, roll_up_metric, rolled_from, width_key
 from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import RollUpProgress
 from appliance.tsdb.series.table import SeriesTable
@@ -22,29 +21,18 @@ HOLES_MAX: Final = 8
 """The most holes of a roll-up. Beyond it, the two oldest become one, with the time between them."""
 
 
-class Gap(NamedTuple):
-    """A span [start, end) after a series' first reading, for which a site has sent windows of up to `width_ns`."""
-
-    start: int
-    end: int
-    width_ns: int
-
-    def with_other(self, other: Gap) -> Gap:
-        return Gap(min(self.start, other.start), max(self.end, other.end), max(self.width_ns, other.width_ns))
-
-
 def record_holes(
     table: SeriesTable, zones: ZoneTable, series: Series, policy: Policy | None, before: int, index: int
 ) -> None:
     """Note in the roll-ups that a series' policy lacks that its readings before a time are about to be dropped."""
     widths = {roll_up.width for roll_up in policy.roll_ups} if policy else set()
-    for minima, _, width in _minima_of(table, {series.names}):
+    for minima, width in _minima_of(table, series):
         if width in widths or not zones.knows(width):
             continue
         stored_until = min(zones.windows_of(width).end_of(minima.last_time), TIME_MAX)
         start, end = max(stored_until, series.first_time), min(before, series.last_time + 1)
-        if series.first_time < min(series.dropped_before, before):
-            # These readings came late, or lie around the gaps that a site has filled. No window may have them.
+        if series.first_time < min(max(series.dropped_before, series.brought.stop), before):
+            # These readings came late, or lie around windows that were brought. No window may have them.
             start = series.first_time
             _record_late_begin(table, series, width, index)
         if start >= end:
@@ -53,16 +41,6 @@ def record_holes(
         if edges and edges[-1] > stored_until:
             start, end = min(edges[-2], start), max(edges[-1], end)
         _add_hole(table, minima, width, range(start, end), index)
-
-
-def record_gaps(table: SeriesTable, gaps: Mapping[Names, Gap]) -> None:
-    """Note the gaps of series in their finer roll-ups, which queries prefer, and which may lack these times."""
-    for minima, source, width in _minima_of(table, gaps.keys()):
-        start, end, width_ns = gaps[minima.sensor, source]
-        if start < end and usual_ns(width) < width_ns:
-            # A checkpoint keeps progress only with an index. That of minima has no other use.
-            index = minima.roll_up.marked_index if minima.roll_up else 1
-            _add_hole(table, minima, width, range(start, end), index)
 
 
 def _record_late_begin(table: SeriesTable, series: Series, width: Width, index: int) -> None:
@@ -78,13 +56,13 @@ def _record_late_begin(table: SeriesTable, series: Series, width: Width, index: 
         maxima.roll_up = RollUpProgress(index, ((width_key(width), maxima.first_time),))
 
 
-def _minima_of(table: SeriesTable, sources: Set[Names]) -> Iterator[tuple[Series, str, Width]]:
-    """Yield the minima of the roll-ups of some series, each with its source's metric and its width."""
-    for minima in table.roll_ups_of(sources) if sources else ():
+def _minima_of(table: SeriesTable, series: Series) -> Iterator[tuple[Series, Width]]:
+    """Yield the minima of a series' roll-ups, each with its width."""
+    for minima in table.roll_ups_of({series.names}):
         if minima.key.endswith(b".min") and minima.value_type is not None:
-            source, width = rolled_from(minima.metric)
+            _, width = rolled_from(minima.metric)
             if width is not None and is_allowed(width):
-                yield minima, source, width
+                yield minima, width
 
 
 def _edges_of(minima: Series) -> list[int]:

@@ -14,7 +14,7 @@ from appliance.tsdb.encoding.fields import check_countable
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
 from appliance.tsdb.format.legacy import stats_from_tails
 from appliance.tsdb.format.series import decode_series
-from appliance.tsdb.format.stats import StoredStats
+from appliance.tsdb.format.stats import StoredStats, loaded_progress
 from appliance.tsdb.series.stats import (
     NEXT_SEQUENCE,
     NOTHING_ELSE,
@@ -69,7 +69,10 @@ def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
         if series.labels is None and progress is None:
             extras.append(ONLY_FROM_MQTT if series.is_from_mqtt else NOTHING_ELSE)
         else:
-            extras.append(Extra(series.unit, series.labels, progress, is_from_mqtt=series.is_from_mqtt))
+            progress, brought = loaded_progress(progress)
+            extras.append(
+                Extra(series.unit, series.labels, progress, is_from_mqtt=series.is_from_mqtt, brought=brought)
+            )
     if wanted is not None:
         raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")
     return LoadedSeries(columns, keys, extras, has_stats, origins)

@@ -78,12 +78,16 @@ class ChosenSeries:
         self._written_from = array[WRITTEN_FROM][rows]
         self.dropped_before = array[DROPPED_BEFORE][rows]
         self._segment_counts = array[SEGMENT_COUNT][rows]
+        self._brought_before = np.full(len(rows), NOTHING_DROPPED)
         self.cuts: dict[int, tuple[Cut, ...]] = {}
         extras = stats.extras
         stored_offset = stats.stored_offset
         for position, row in enumerate(rows.tolist()):
-            if row != NO_ROW and (extra := extras[row]) is not NOTHING_ELSE and extra.cuts:
-                self.cuts[position] = tuple(cut for cut in extra.cuts if cut.offset > stored_offset)
+            if row != NO_ROW and (extra := extras[row]) is not NOTHING_ELSE:
+                if extra.brought:
+                    self._brought_before[position] = extra.brought.stop
+                if extra.cuts:
+                    self.cuts[position] = tuple(cut for cut in extra.cuts if cut.offset > stored_offset)
         self.corrected: dict[int, SeriesView] = {}
         if correcting.corrections:
             self._correct(stats, correcting)
@@ -120,8 +124,8 @@ class ChosenSeries:
         return np.isin(positions, list(self.corrected))
 
     def maybe_dropped(self, positions: Positions, first: int) -> Positions:
-        """Return the series of numbers of which a policy may have dropped readings from `first` on."""
-        is_dropped = self.dropped_before > first
+        """Return the series of numbers whose roll-ups may count readings from `first` on that they lack."""
+        is_dropped = np.maximum(self.dropped_before, self._brought_before) > first
         for position in self.corrected:
             # A series that it continues may be gone as a whole.
             own = next(self.correcting.corrections.links(names_of(self.key(position))))
@@ -133,7 +137,8 @@ class ChosenSeries:
     def end_with_kept(self, positions: Positions, last: int) -> NDArray[np.bool_]:
         """Return which series surely have their newest reading up to `last`, whatever a policy has dropped."""
         times = self.last_times[positions]
-        is_kept: NDArray[np.bool_] = (self.dropped_before[positions] <= times) & (times <= last)
+        whole_from = np.maximum(self.dropped_before[positions], self._brought_before[positions])
+        is_kept: NDArray[np.bool_] = (whole_from <= times) & (times <= last)
         return is_kept & ~self.are_corrected(positions)
 
     def text_refs(self, position: int) -> Sequence[int]:

@@ -142,6 +142,8 @@ class CorrectedRollUp:
                 oldest = min(view.first_time if view else begin for view in views)
                 since = max(begin, self._windows.end_of(oldest - 1))
                 pieces = self._computed_windows(read_stored, since, until - 1)
+                if whole and not is_held and self._may_be_brought(whole):
+                    pieces = _first_of_each([*pieces, *self._stored_windows(whole, read_stored)])
             yield from self._ending_earlier(begin, list(pieces)) if is_held else pieces
 
     def _carried(self, read_stored: ReadStored, start: int, end: int) -> Iterator[tuple[int, int]]:
@@ -177,6 +179,15 @@ class CorrectedRollUp:
 
     def _stored_statistic(self, source: Names) -> SeriesView | None:
         return self._stored.found.get(self._rolled(source, self._name.statistic))
+
+    def _may_be_brought(self, stretch: Stretch) -> bool:
+        """Return whether a stretch may have windows that an import or a site has brought without their readings."""
+        readings = self._readings.stored.found.get(stretch.source)
+        return (
+            readings is not None
+            and readings.brought.start <= stretch.last
+            and stretch.first < readings.brought.stop
+        )
 
     def _kept_from(self, source: Names) -> int:
         """Return the start of the first window from which a stored series still has all its readings."""
@@ -284,3 +295,11 @@ class CorrectedRollUp:
 
     def _typed(self, piece: Columns) -> Columns:
         return Columns(piece.times, piece.values.astype(value_dtype(self._value_type), copy=False))
+
+
+def _first_of_each(pieces: list[Columns]) -> Iterator[Columns]:
+    """Merge pieces in order of time. Of several values for one window, the first counts."""
+    if pieces:
+        joined = concatenate(pieces)
+        times, firsts = np.unique(joined.times, return_index=True)
+        yield Columns(times, joined.values[firsts])

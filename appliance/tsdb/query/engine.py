@@ -204,9 +204,13 @@ def _reads_roll_ups(table: SeriesTable, spec: QuerySpec, *, is_corrected: bool) 
 def _may_reach_dropped(table: SeriesTable, spec: QuerySpec) -> bool:
     first = spec.first if FROM_PREVIOUS.isdisjoint(spec.aggregations) else TIME_MIN
     if not _has_glob(spec):
-        return any(series.dropped_before > first for series in table.unsorted(spec.sensor, spec.metric))
+        named = table.unsorted(spec.sensor, spec.metric)
+        return any(max(series.dropped_before, series.brought.stop) > first for series in named)
     candidates = table.rows_with_roll_ups(spec.sensor, spec.metric)
-    return bool((table.stats.array[DROPPED_BEFORE][candidates] > first).any())
+    if (table.stats.array[DROPPED_BEFORE][candidates] > first).any():
+        return True
+    extras = table.stats.extras
+    return any(extras[row].brought.stop > first for row in candidates.tolist())
 
 
 def _related_rows(
@@ -349,7 +353,8 @@ class _Batch:
             report.caveats.add_span(Reason.DROPPED, TIME_MIN, int(chosen.dropped_before[position]))
         for position, report in sorted(self._reports.items()):
             total = report.increase if Aggregation.INCREASE in spec.aggregations else report.area
-            report.caveats.finish(total, report.rolled[-1].end if report.rolled else TIME_MIN)
+            rolled_ends = (span.end for span in report.rolled if not span.fills_gap)
+            report.caveats.finish(total, max(rolled_ends, default=TIME_MIN))
             if spec.as_chart or report.rolled or report.outages or any(report.caveats):
                 names = names_of(chosen.key(position))
                 yield QueryChunk(*names, FLOAT_TYPE, np.empty(0, np.int64), np.empty(0), report=report)

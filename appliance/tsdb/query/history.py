@@ -14,24 +14,32 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from appliance import limits
 from appliance.model import ValueType
 from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, Corrections, Link
-from appliance.tsdb.encoding.chunks import clip
+from appliance.tsdb.encoding.chunks import Span, clip
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find, value_dtype
 from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.corrected import CorrectedReadings, StoredViews, common_type
 from appliance.tsdb.query.corrected_roll_ups import CorrectedRollUp, RollUpName
+from appliance.tsdb.query.gaps.filled import Counted, compared_span, filled_runs, reading_count
+from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries.stand_ins import in_one_window
-from appliance.tsdb.query.windows import Numbering, WindowGrid
+from appliance.tsdb.query.windows import Numbering
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import StatColumns
+from appliance.tsdb.series.stats import NOTHING_BROUGHT, StatColumns
 from appliance.tsdb.series.view import ReadStored, SeriesView, StoredSpan, stored_spans, view_series
 from appliance.util.cached_property import cached_property
+
+WIDTHS_MAX: Final = 2 * limits.ROLL_UPS_MAX
+"""The roll-ups of a series that are compared. Each is checked against all finer ones, and anybody may write more."""
+
+COMPARED_WINDOWS: Final = 16_384
+"""The brought windows that are compared together."""
 
 RESTORED_SAMPLES: Final = 16
 """The windows that are checked to see whether dropped readings were restored. Checking all would slow each query."""
@@ -46,6 +54,9 @@ class Sources(NamedTuple):
     widths: dict[Names, list[RollUpName]]
     dropped_before: dict[Names, int]
     """For each series of the chain, the time before which it has lost its readings. A resting one has no view."""
+
+    brought: dict[Names, range]
+    """For each series of the chain, the span of the windows that imports and sites have written."""
 
     @property
     def has_roll_ups(self) -> bool:
@@ -117,7 +128,11 @@ class SourceIndex:
             source: Series(self._stats, known[source]).dropped_before if source in known else TIME_MIN
             for source in chain
         }
-        return Sources(names, corrections, views, widths, dropped_before)
+        brought = {
+            source: Series(self._stats, known[source]).brought if source in known else NOTHING_BROUGHT
+            for source in chain
+        }
+        return Sources(names, corrections, views, widths, dropped_before, brought)
 
     def _widths(self, names: Names) -> list[RollUpName]:
         """Return the roll-ups of a series, one for each width, the finest first.
@@ -156,6 +171,8 @@ class Part(Struct, frozen=True, eq=False):
     end: int
     _sources: Sources
     _reader: SeriesReader
+    fills_gap: bool = False
+    """Whether its windows were brought into a gap of the finer sources, and are no trace of a drop."""
 
     def stored(self, statistic: str) -> SeriesReader | None:
         """Return a reader of one statistic of the roll-up, such as "max", without corrections.
@@ -173,6 +190,20 @@ class Part(Struct, frozen=True, eq=False):
         found = self.stored("max")
         assert found is not None, "its width was found by it"
         return found
+
+    def counts(self, first: int, last: int) -> Iterator[Columns]:
+        """Yield the counts of the windows. An imported roll-up may have floats, or none: each window then counts 1."""
+        stored = self.stored("count")
+        for piece in (stored or self.maxima).between(first, last):
+            counts = piece.values if stored else np.ones(len(piece.times), np.int64)
+            if counts.dtype != np.int64:
+                counts = np.nan_to_num(counts).clip(0, 2**53).astype(np.int64)
+            yield Columns(piece.times, counts)
+
+    def counted(self, first: int, last: int) -> Iterator[Counted]:
+        """Yield the spans and the counts of the windows that overlap first <= time <= last."""
+        for piece in self.counts(max(self.roll_up.windows.begin_of(first), TIME_MIN), last):
+            yield piece.times, self.window_ends(piece.times) - 1, piece.values.astype(np.int64, copy=False)
 
     @property
     def holes(self) -> list[range]:
@@ -251,7 +282,10 @@ class _Oldest(NamedTuple):
 class History:
     """The corrected readings of a series, and the parts that stand in for those that are gone, the oldest first."""
 
-    def __init__(self, readings: SeriesReader, sources: Sources | None = None) -> None:
+    def __init__(
+        self, readings: SeriesReader, sources: Sources | None = None, span: Span | None = None
+    ) -> None:
+        """Find the parts. span: the range of a query, in and near which brought windows also fill gaps."""
         self.readings = readings
         self.parts: list[Part] = []
         self._oldest = [_Oldest(readings, TIME_MIN, TIME_MAX, is_restored=False)]
@@ -267,6 +301,8 @@ class History:
         self._oldest = []
         for link in reversed(list(sources.corrections.links(sources.names))):
             self._add_parts(link, sources)
+            if span:
+                self._fill_gaps(link, sources, span)
         maxima = [part.maxima.view for part in self.parts]
         self.value_type = common_type(
             [*corrected.stored.found.values(), *maxima], converts=corrected.converts
@@ -304,6 +340,18 @@ class History:
         if finer:
             self._oldest.append(_Oldest(finer, link.start, link.end, bool(sources.widths[link.series.names])))
 
+    def _fill_gaps(self, link: Link, sources: Sources, span: Span) -> None:
+        """Add parts for the brought windows of one link that count more readings than the finer sources."""
+        own = sources.views.narrowed.get(link.series.names)
+        readings = self.readings.of(own) if own else None
+        compared = compared_span(readings, sources.brought[link.series.names], span)
+        wholes = whole_parts(link, sources, self.readings)[:WIDTHS_MAX]
+        for at, whole in enumerate(wholes):
+            if runs := filled_spans(whole, wholes[:at], readings, compared, self.parts):
+                self.leave_out(*np.array([(run.start, run.stop) for run in runs]).T)
+                self.parts += [replace(whole, start=run.start, end=run.stop, fills_gap=True) for run in runs]
+                self.parts.sort(key=lambda part: part.start)
+
     def leave_out(self, starts: Times, ends: Times) -> None:
         """Cut the ascending spans [start, end) out of the parts, so that the readings are used there instead."""
         parts, self.parts = self.parts, []
@@ -328,7 +376,7 @@ class History:
                 kept_from = int(source.first_from(since, 1).times.max(initial=since))
                 caveats.add_span(Reason.DROPPED, start, min(kept_from, end))
         for part in self.parts:
-            for hole in part.holes:
+            for hole in () if part.fills_gap else part.holes:
                 if (start := max(hole.start, part.start)) < (end := min(hole.stop, part.end)):
                     caveats.add_span(Reason.DROPPED, start, end)
 
@@ -366,6 +414,32 @@ def whole_parts(link: Link, sources: Sources, readings: SeriesReader) -> list[Pa
     """Return a part for each roll-up of one series of a chain, over that series' whole span, the finest first."""
     widths = sources.widths[link.series.names]
     return [Part(link, roll_up, link.start, link.end, sources, readings) for roll_up in widths]
+
+
+def filled_spans(
+    whole: Part, preferred: Sequence[Part], readings: SeriesReader | None, span: range, taken: Iterable[Part]
+) -> list[range]:
+    """Return the ascending runs of a roll-up's windows in a span that count more than the finer sources.
+
+    taken: parts in which the roll-up is used anyway, and is not compared.
+    """
+    start, end = max(span.start, whole.link.start), min(span.stop, whole.link.end)
+    if start >= end:
+        return []
+    windows = whole.roll_up.windows
+    skipped = sorted((part.start, part.end) for part in taken if part.roll_up.width == whole.roll_up.width)
+    since, edges = windows.begin_of(start), []
+    for low, high in skipped:
+        edges.append((since, min(windows.begin_of(low), end)))
+        since = max(since, windows.end_of(high - 1))
+    runs: list[range] = []
+    for low, high in [*edges, (since, end)]:
+        pieces = whole.counts(max(low, TIME_MIN), high - 1) if low < high else iter(())
+        for counted in rechunk(pieces, COMPARED_WINDOWS):
+            ends = whole.window_ends(counted.times)
+            others = (part.counted(counted.times.item(0), ends.item(-1) - 1) for part in preferred)
+            runs += filled_runs(counted, ends, windows.grid(), others, readings)
+    return [range(max(run.start, whole.link.start), min(run.stop, whole.link.end)) for run in runs]
 
 
 def recorded_time(view: SeriesView) -> int:
@@ -441,7 +515,7 @@ def _kept_from(readings: SeriesReader, part: Part) -> int:
 def _kept_between_windows(readings: SeriesReader, part: Part) -> Iterator[tuple[int, int]]:
     """Yield the spans [start, end) between two windows of a part that have readings, and are no holes.
 
-    A centre has them between the gaps that a site has filled with roll-ups.
+    A series has them if its readings came after the windows that an import or a site has brought.
     """
     kept, holes = readings.view.first_time, part.holes
     if kept >= part.end:
@@ -476,16 +550,6 @@ def _seems_restored(readings: SeriesReader, part: Part) -> bool:
             if reading_count(readings, begin, windows.end_of(begin) - 1) < count:
                 return False
     return True
-
-
-def reading_count(readings: SeriesReader, first: int, last: int) -> int:
-    """Count the readings with first <= time <= last, by their summaries where they have some."""
-    count = 0
-    for decoded, rows in readings.summarized(first, last, in_one_window(WindowGrid(), first)):
-        count += len(decoded.times)
-        if rows is not None:
-            count += int((rows.valid_count + rows.nan_count).sum())
-    return count
 
 
 def _first_time(reader: SeriesReader) -> int:

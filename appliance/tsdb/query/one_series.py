@@ -95,7 +95,7 @@ class SeriesQuery:
             # The silence limits and each aggregation would decode these days again.
             readings = readings.with_decoded(first - (DAYS_BEFORE + 1) * DAY_NS, spec.last, COARSE_READINGS)
         readings = replace(readings, offline_signs=self._kind.offline_signs)
-        self._history = History(readings, sources if spec.from_history else None)
+        self._history = History(readings, sources if spec.from_history else None, Span(spec.first, spec.last))
         self.readings = self._history.readings
         self._sources = sources
         self._rolled: RolledRead | None = None
@@ -116,6 +116,10 @@ class SeriesQuery:
             as_floats=as_floats,
         )
 
+    @cached_property
+    def _exact(self) -> RolledRead:
+        return self._rolled_read(is_exact=True)
+
     def results(self) -> Results:
         """Return the series' readings or aggregates, ascending or descending as the query asks.
 
@@ -124,6 +128,9 @@ class SeriesQuery:
         spec = self.spec
         self._report_history()
         lost = self._lost_to_readings()
+        if spec.caveats_max and any(lost.values()) and not self._history.parts:
+            for span in self._exact.filled:
+                self.report.caveats.add_span(Reason.DROPPED, span.start, span.stop)
         streams = [*(_whole(stream, lost) for stream in self._streams()), *self._rolled_streams()]
         if len(streams) == 1:
             return streams[0]
@@ -134,7 +141,7 @@ class SeriesQuery:
         spec = self.spec
         if not (self._sources and self._sources.has_roll_ups and spec.from_readings):
             return {}
-        rolled = self._rolled_read(is_exact=True)
+        rolled = self._exact
         found = {}
         for kind in spec.from_readings:
             if kind in FROM_PREVIOUS:
@@ -208,7 +215,7 @@ class SeriesQuery:
             lost = Lost(self.grid)
             if group is not lasts:
                 statistics = {name for kind in group for name in ROLLED_STATISTICS[kind]}
-                source = self._rolled_read(is_exact=True) if group is totals else rolled
+                source = self._exact if group is totals else rolled
                 pieces = source.between(first, last, statistics, caveats, lost)
             elif self._kind.meter or not rolled.has_parts:
                 pieces = rolled.between(first, last, {"max"}, caveats, yields_to_finer=True)
@@ -304,7 +311,8 @@ class SeriesQuery:
         if not self.spec.caveats_max:
             return
         report.rolled = [
-            RolledSpan(part.start, part.end, usual_ns(part.roll_up.width)) for part in history.parts
+            RolledSpan(part.start, part.end, usual_ns(part.roll_up.width), part.fills_gap)
+            for part in history.parts
         ]
         if self._rolled and self._all_go_on and Aggregation.INCREASE not in self.spec.aggregations:
             self._rolled.add_missing(report.caveats)
@@ -331,8 +339,7 @@ class SeriesQuery:
         if spec.from_history or self._is_held or not FROM_PREVIOUS.isdisjoint(spec.aggregations):
             first = int(readings.last_before(first, 1, only_finite).times.max(initial=TIME_MIN))
             last = int(readings.first_from(last, 1, only_finite).times.min(initial=TIME_MAX))
-        rolled = self._rolled_read(is_exact=True)
-        return rolled.is_counted(first, last) and not rolled.lost(first, last)
+        return self._exact.is_counted(first, last) and not self._exact.lost(first, last)
 
     def _report_coverage(self) -> None:
         """Record the span that the readings cover, and a SILENCE after the last one of a meter that is overdue."""

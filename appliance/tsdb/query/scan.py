@@ -25,7 +25,7 @@ from appliance.tsdb.format.texts import TextReader
 from appliance.tsdb.head import bits_of
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.correcting import Lineage
-from appliance.tsdb.query.history import reading_count
+from appliance.tsdb.query.gaps.filled import reading_count
 from appliance.tsdb.query.iterator import read_ascending, read_descending
 from appliance.tsdb.query.many import PIECE_READINGS, LongSeries, read_many
 from appliance.tsdb.query.new_meters import Levelling

@@ -165,12 +165,14 @@ def held_until_silent(
     part: Part | None = None,
     grid: WindowGrid | None = None,
     plain: PlainMeans | None = None,
+    is_continued: bool = False,
 ) -> Iterator[Columns]:
     """Yield the readings whose values hold within first..last, with a NaN and a caveat for each silence.
 
     until: the end of the interval after the series' last reading. part: the readings are the means of this part's
     windows, each of which holds to the end of its own. grid: as for `held_through`. Without it, all readings are real.
     is_signal: a NaN also follows each burst, without a caveat. plain: is shown the readings of a signal.
+    is_continued: another source goes on at `until`, so no interval reaches beyond it.
     """
     powers, lines = PowerSilences(readings), ReportingIntervals(readings, until, is_exact=grid is None)
     bursts = BurstEnds(readings) if is_signal else None
@@ -190,7 +192,7 @@ def held_until_silent(
             readings, first, last, grid, HELD_NS if outages else interval_ns_max, is_online
         )
         pieces = _after_previous(readings, first, pieces, all_of)
-    for edges, values in _intervals(pieces, readings, last, until):
+    for edges, values in _intervals(pieces, readings, last, until, is_continued=is_continued):
         times, ends = edges[:-1], online_until(readings, edges, values)
         if has_states:
             silent = _end_at_outages(times, ends, outages)
@@ -247,10 +249,11 @@ def held_in_history(
     """
     if part:
         sources = list(_means_of(part, first, last))
-        end = min(part.end, TIME_MAX)
+        end, is_continued = min(part.end, TIME_MAX), False
     else:
         sources = [(history.readings, first, last)]
-        end = next((later.start for later in history.parts if later.start > last), until)
+        starts = [later.start for later in history.parts if later.start > last]
+        end, is_continued = min(starts, default=until), bool(starts)
     is_moved = part is not None and moves_cut_windows and cuts_windows(grid, part, first, last)
     for readings, since, through in sources:
         pieces = held_until_silent(
@@ -265,6 +268,7 @@ def held_in_history(
             part=part,
             grid=None if is_moved else grid,
             plain=plain,
+            is_continued=is_continued,
         )
         if part and is_moved:
             pieces = (_moved_to_edges(piece, grid, part, since, through) for piece in pieces)
@@ -302,7 +306,11 @@ def _means_of(part: Part, first: int, last: int) -> Iterator[tuple[SeriesReader,
     Yield a reader with the first and last time of each.
     """
     stored = part.stored(TIME_MEAN_FIGURE)
-    change = stored.first_from(stored.view.first_time, 1).times.item(0) if stored else TIME_MAX + 1
+    change = TIME_MAX + 1
+    if stored:
+        # Brought windows may lack the weighted means that those around them have.
+        since, usable = (part.start, without_nan) if part.fills_gap else (stored.view.first_time, all_of)
+        change = min(stored.first_from(since, 1, usable).times.tolist(), default=change)
     for statistic, since, through in (
         ("mean", first, min(last, change - 1)),
         (TIME_MEAN_FIGURE, max(first, change), last),
@@ -318,11 +326,12 @@ def _from(pieces: Iterator[Columns], time: int) -> Iterator[Columns]:
 
 
 def _intervals(
-    pieces: Iterator[Columns], readings: SeriesReader, last: int, until: int
+    pieces: Iterator[Columns], readings: SeriesReader, last: int, until: int, *, is_continued: bool = False
 ) -> Iterator[tuple[Times, Floats]]:
     """Turn readings into intervals. Yield n + 1 rising edges with the n values between them.
 
-    The last interval ends at the next reading after `last`, or at `until` if there is none.
+    The last interval ends at the next reading after `last`, or at `until` if there is none. If the readings are
+    continued by another source, it ends there at the latest.
     """
     newest: tuple[Times, Floats] | None = None
     for times, values in overlapping(pieces):
@@ -331,4 +340,4 @@ def _intervals(
     if newest is not None:
         following = readings.first_from(last + 1, 1).times
         end = following.item() if len(following) else max(until, newest[0].item())
-        yield np.append(newest[0], end), newest[1]
+        yield np.append(newest[0], min(end, until) if is_continued else end), newest[1]

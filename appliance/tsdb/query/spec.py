@@ -200,6 +200,8 @@ class RolledSpan(NamedTuple):
     start: int
     end: int
     width_ns: int
+    fills_gap: bool = False
+    """Whether an import or a site has brought its windows. Such spans are listed only in and near the query's range."""
 
 
 class Report(Struct):

@@ -177,6 +177,14 @@ class Series:
         self.stats.extras[self.row] = self.extra._replace(roll_up=progress)
 
     @property
+    def brought(self) -> range:
+        return self.extra.brought
+
+    @brought.setter
+    def brought(self, span: range) -> None:
+        self.stats.extras[self.row] = self.extra._replace(brought=span)
+
+    @property
     def cuts(self) -> tuple[Cut, ...]:
         """The deletions of readings that no checkpoint has applied to the store yet."""
         cuts = self.extra.cuts

@@ -32,6 +32,8 @@ NOTHING_DROPPED: Final = -(1 << 63)
 NOTHING_WRITTEN: Final = (1 << 63) - 1
 """The value of written_from when nothing waits. A single reading at this very time is never rolled up."""
 
+NOTHING_BROUGHT: Final = range(NOTHING_DROPPED, NOTHING_DROPPED)
+
 COLUMNS: Final = (
     "ref", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
     "size_bytes", "next_sequence", "span_max", "waiting_bytes", "waiting_count", "segment_count",
@@ -94,6 +96,8 @@ class Extra(NamedTuple):
     (`Head.stored_offset`).
 
     is_from_mqtt: the broker or a source has created the series.
+
+    brought: the span of all windows of its roll-ups that imports and sites have written (query/gaps/filled.py).
     """
 
     unit: str = ""
@@ -101,6 +105,7 @@ class Extra(NamedTuple):
     roll_up: RollUpProgress | None = None
     cuts: tuple[Cut, ...] = ()
     is_from_mqtt: bool = False
+    brought: range = NOTHING_BROUGHT
 
 
 NOTHING_ELSE: Final = Extra()

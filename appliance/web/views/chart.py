@@ -232,6 +232,9 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     kept_from_ms: float | None
     """The time at which the readings begin, if earlier ones of the span were dropped."""
 
+    fills_gaps: bool | UnsetType = UNSET
+    """Whether roll-ups that an import or a site has brought are drawn in gaps between the readings."""
+
     step_ms: float = 0
     """The width of a window, or 0 for readings."""
 
@@ -318,6 +321,7 @@ async def get_chart(request: Request) -> ChartAnswer:
     async with charts.taken():
         history = [] if is_state else await _history(node, asked)
         rolled = [span for span in history if span.start < asked.end and asked.start < span.end]
+        dropped = [span for span in history if not span.fills_gap]
         base_unit, unit_size = in_base_unit(description.unit)
         answer = ChartAnswer(
             **described(description),
@@ -327,8 +331,9 @@ async def get_chart(request: Request) -> ChartAnswer:
             has_kind=descriptions.layer(asked.sensor, rolled_from(asked.metric)[0]).kind is not None,
             limits=alarms.limits_of(name),
             rolled_ms=list(dict.fromkeys(span.width_ns / MILLISECOND_NS for span in rolled)),
-            rolled_from_ms=history[0].start / MILLISECOND_NS if history else None,
-            kept_from_ms=_kept_from_ms(node, asked, history if rolled else []),
+            rolled_from_ms=dropped[0].start / MILLISECOND_NS if dropped else None,
+            kept_from_ms=_kept_from_ms(node, asked, dropped if rolled else []),
+            fills_gaps=any(span.fills_gap for span in rolled) or UNSET,
         )
         if not asked.bars:
             report = await _add_points(answer, node, asked, rolled, description)
@@ -376,9 +381,13 @@ async def _add_timeline(answer: ChartAnswer, node: AnyNode, asked: ChartRequest)
 async def _history(node: AnyNode, asked: ChartRequest) -> list[RolledSpan]:
     """Return the spans in which roll-ups replace the series' dropped readings.
 
-    The report of any query lists them all, so an empty range is queried.
+    The report of any query lists them all, so an empty range will do, unless brought windows may fill gaps.
     """
-    spec = replace(asked.query(Aggregation.LAST), end=asked.start)
+    chain = node.state.corrections.present.chain((asked.sensor, asked.metric))
+    found = (node.state.find_series(*link.names) for link in chain)
+    spec = asked.query(Aggregation.LAST)
+    if not any(series and series.brought for series in found):
+        spec = replace(spec, end=asked.start)
     return (await read_reported(node, spec))[1].rolled
 
 

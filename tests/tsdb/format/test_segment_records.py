@@ -26,9 +26,9 @@ from appliance.tsdb.format.row_groups import (
     sort_readings,
 )
 from appliance.tsdb.format.segments import Segment, decode_segment, segments_of
-from appliance.tsdb.format.stats import StoredStats, stats_record
+from appliance.tsdb.format.stats import StoredStats, loaded_progress, stats_record, stored_progress
 from appliance.tsdb.format.texts import RECORD_BYTES_MAX, TextRecord, decode_texts, encode_texts
-from appliance.tsdb.series.stats import COLUMNS, RollUpProgress
+from appliance.tsdb.series.stats import COLUMNS, Extra, RollUpProgress
 
 SEGMENT = Segment(1, 9, reading_count=3, size_bytes=70, reached=5, first_time=-1, last_time=8)
 READINGS = Readings(np.array([4, 4, 7]), np.array([10, 12, 11]), np.array([1.5, -2.0, 0.25]).view(np.int64))
@@ -91,6 +91,15 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
 def test_records_have_golden_bytes(table: str) -> None:
     record, golden, _ = GOLDEN[table]
     assert record.hex() == golden.replace(" ", "")
+
+
+@pytest.mark.parametrize("progress", [None, RollUpProgress(9, ((60, -1),))])
+def test_brought_windows_follow_the_progress_with_the_width_0(progress: RollUpProgress | None) -> None:
+    stored = stored_progress(Extra(roll_up=progress, brought=range(-2, 7)))
+    golden = "0000000000000000 fffffffffffffffe 0000000000000000 0000000000000007"
+    record = stats_record(0, figures(1), {5: stored})[2]
+    assert record.hex().endswith(golden.replace(" ", ""))
+    assert loaded_progress(StoredStats(bytes(8), record).roll_ups[5]) == (progress, range(-2, 7))
 
 
 def test_keys_have_golden_bytes() -> None:

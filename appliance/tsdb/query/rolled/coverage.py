@@ -1,4 +1,4 @@
-"""Divides the time in which a series' readings were dropped among its roll-ups. It reads only the series' stats.
+"""Divides the time in which a series' readings were dropped among its roll-ups, and adds the gaps that they fill.
 
 Invariant: as in history.py, each time goes to the finest roll-up that covers it. Only one whose windows the query
 cuts yields to a wider one that it does not cut, as weeks do to months. Any thread.
@@ -11,18 +11,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from appliance import limits
 from appliance.model import INTEGER_TYPE
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Link
 from appliance.tsdb.encoding.chunks import Span
-from appliance.tsdb.query.history import Part, Sources, recorded_time, whole_parts
+from appliance.tsdb.query.gaps.filled import compared_span
+from appliance.tsdb.query.history import WIDTHS_MAX, Part, Sources, filled_spans, recorded_time, whole_parts
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.windows import WindowGrid
 from appliance.tsdb.series.view import SeriesView
-
-WIDTHS_MAX: Final = 2 * limits.ROLL_UPS_MAX
-"""The roll-ups of a series that are used. Each is checked against all finer ones, and anybody may write more."""
 
 SAMPLED_EDGES: Final = 4
 """The consecutive edges of a query's windows that show whether it cuts a roll-up. Two months may begin on a Monday."""
@@ -37,12 +34,16 @@ class Coverage:
     def __init__(
         self, readings: SeriesReader, sources: Sources, span: Span, grid: WindowGrid, *, as_chart: bool
     ) -> None:
+        self._readings = readings
         self._span = span
         self._grid = grid
         self.parts: list[Part] = []
         """For each series of the chain, the preferred first. Their outer windows may overlap."""
 
         self.missing: list[range] = []
+        self.filled: list[range] = []
+        """The gaps in and near the span that brought windows fill."""
+
         for link in reversed(list(sources.corrections.links(sources.names))):
             wholes = whole_parts(link, sources, readings)[:WIDTHS_MAX]
             self._add(link, sources, wholes, as_chart=as_chart)
@@ -67,12 +68,22 @@ class Coverage:
             shared = range(max(counts.first_time for _, counts in counted), gone_before)
             counted.sort(key=lambda pair: self._cuts(pair[0], shared))
         gaps = _within([range(link.start, link.end)], born, gone_before)
+        stored = sources.views.narrowed.get(link.series.names)
+        readings = self._readings.of(stored) if stored else None
+        compared = compared_span(readings, sources.brought[link.series.names], self._span)
+        preferred: list[Part] = []
         for whole, counts in counted:
             windows = whole.roll_up.windows
             end = max(windows.end_of(counts.last_time), recorded_time(counts))
-            self.parts += [
+            parts = [
                 replace(whole, start=gap.start, end=gap.stop) for gap in _within(gaps, counts.first_time, end)
             ]
+            filled = filled_spans(whole, preferred, readings, compared, parts)
+            self.filled += filled
+            self.parts += (
+                _extended(parts, whole, range(filled[0].start, filled[-1].stop)) if filled else parts
+            )
+            preferred.append(whole)
             complete_from = windows.end_of(max(counts.first_time, _lacks_before(whole, counts)) - 1)
             lacking = [
                 range(TIME_MIN, complete_from),
@@ -81,6 +92,9 @@ class Coverage:
             ]
             gaps = [gap for span in lacking for gap in _within(gaps, span.start, span.stop)]
         self.missing += _within(gaps, TIME_MIN, dropped_before)
+        for whole in wholes:
+            if whole not in preferred:
+                self.missing += filled_spans(whole, preferred, readings, compared, ())
 
     def _cuts(self, whole: Part, dropped: range) -> tuple[bool, int]:
         """Return whether the query's windows cut those of a roll-up in a span, and how many ends of its range do."""
@@ -98,6 +112,18 @@ class Coverage:
             while len(edges) < SAMPLED_EDGES and edges[-1] > dropped.start:
                 edges.append(self._grid.begin_of(edges[-1] - 1))
         return any(map(cuts, edges)), cuts(first) + cuts(last + 1)
+
+
+def _extended(parts: list[Part], whole: Part, span: range) -> list[Part]:
+    """Add a span to the ascending parts of a roll-up. One does for all its gaps, since a read compares each window."""
+    before = [part for part in parts if part.end < span.start]
+    after = [part for part in parts if part.start > span.stop]
+    met = parts[len(before) : len(parts) - len(after)]
+    start, end = (
+        min([span.start, *(part.start for part in met)]),
+        max([span.stop, *(part.end for part in met)]),
+    )
+    return [*before, replace(whole, start=start, end=end), *after]
 
 
 def _born(counted: list[tuple[Part, SeriesView]]) -> int:

@@ -121,6 +121,11 @@ class RolledRead:
         for span in self._coverage.missing:
             caveats.add_span(Reason.DROPPED, span.start, span.stop)
 
+    @property
+    def filled(self) -> list[range]:
+        """The spans in and near the range for which brought windows count more readings than the series has."""
+        return self._coverage.filled
+
     def between(
         self,
         first: int,
@@ -188,7 +193,7 @@ class RolledRead:
         request = _Request(grid, (), Caveats(first, last, 0))
         for part in self._parts:
             low, high = max(first, part.start), min(last, part.end - 1)
-            pieces = _counts(part, part.roll_up.windows.begin_of(low), high) if low <= high else iter(())
+            pieces = part.counts(part.roll_up.windows.begin_of(low), high) if low <= high else iter(())
             for counted in rechunk(pieces, WINDOWS_AT_ONCE):
                 begins, ends = counted.times, part.window_ends(counted.times)
                 is_gone = self._remains(part, (), begins, ends, request).counts < counted.values
@@ -208,7 +213,7 @@ class RolledRead:
         finer = parts[: parts.index(part)]
         since = part.roll_up.windows.begin_of(max(first, part.start))
         position = first
-        for counted in rechunk(_counts(part, since, min(last, part.end - 1)), WINDOWS_AT_ONCE):
+        for counted in rechunk(part.counts(since, min(last, part.end - 1)), WINDOWS_AT_ONCE):
             for rows in self._usable_runs(part, finer, counted, range(first, last + 1), request):
                 yield from self._read(finer, position, rows.begin.item(0) - 1, request)
                 yield Summarized(Columns(rows.begin[:0], rows.first[:0]), rows)
@@ -382,16 +387,6 @@ class RolledRead:
             if STDDEV_FIGURE in columns:
                 fields |= {"mean_offset": means - least, "squares": columns[STDDEV_FIGURE] ** 2 * counts}
         return Summaries._make(fields.get(name, zeros) for name in Summaries._fields)
-
-
-def _counts(part: Part, first: int, last: int) -> Iterator[Columns]:
-    """Yield the counts of a part's windows. An imported roll-up may have floats, or none: each window then counts 1."""
-    stored = part.stored("count")
-    for piece in (stored or part.maxima).between(first, last):
-        counts = piece.values if stored else np.ones(len(piece.times), np.int64)
-        if counts.dtype != np.int64:
-            counts = np.nan_to_num(counts).clip(0, 2**53).astype(np.int64)
-        yield Columns(piece.times, counts)
 
 
 def _middles(begins: Times, ends: Times) -> Times:

@@ -75,6 +75,9 @@ class ScanRollUps:
         self.whole_spans: dict[int, Span | None] = {}
         """By position, a span in which a series has every reading that its windows count. None if it lacked some."""
 
+        self.lost_before = np.full(len(chosen), TIME_MIN)
+        """For each series, the end of the last gap that brought windows fill, and that a function of readings met."""
+
         self.caveats = Caveats(TIME_MIN, TIME_MAX, 1)
         self.has_estimated_times = False
         """Whether the time of a minimum or maximum is only that of its roll-up's window."""
@@ -158,6 +161,8 @@ class ScanRollUps:
         rolled = RolledRead(readings, self._sources(position), span, grid)
         first = max(span.first, self.starts.get(position, TIME_MIN))
         lost = rolled.lost(first, span.last)
+        if lost and rolled.filled:
+            self.lost_before[position] = max(self.lost_before[position], lost.works_from)
         may_have_all = readings.view.first_time < readings.view.dropped_before
         is_whole = may_have_all and not lost and rolled.is_counted(first, span.last)
         self.whole_spans[position] = self.whole_spans.get(position, span) if is_whole else None
@@ -179,4 +184,4 @@ def _maxima(sources: Sources) -> Iterator[tuple[RollUpName, SeriesView, int]]:
         own = views.get((sensor, metric))
         for roll_up in roll_ups:
             maxima = views[sensor, roll_up_metric(metric, roll_up.width, "max")]
-            yield roll_up, maxima, own.dropped_before if own else TIME_MAX
+            yield roll_up, maxima, max(own.dropped_before, own.brought.stop) if own else TIME_MAX

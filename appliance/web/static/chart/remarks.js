@@ -17,11 +17,12 @@ const DAY_MS = 24 * HOUR_MS;
 const RHYTHMS = { [HOUR_MS]: "hourly", [DAY_MS]: "daily", [7 * DAY_MS]: "weekly", [30 * DAY_MS]: "monthly" };
 
 /** @param {ChartAnswer} answer */
-function sourceOf({ title: name, rolled_ms, kept_from_ms, bars, kind, rms }) {
+function sourceOf({ title: name, rolled_ms, kept_from_ms, fills_gaps, bars, kind, rms }) {
   const kept = kept_from_ms ? `Readings of ${name} are kept from ${moments.format(kept_from_ms)}.` : "";
   if (!rolled_ms?.length) return kept;
   const rhythms = rolled_ms.map((width) => RHYTHMS[width] ?? `${width / 60e3}-minute`).join(" and ");
   const figures = `its ${rhythms} ${rms || (bars && kind === "meter") ? "roll-ups" : "averages"}`;
+  if (fills_gaps) return `Where ${name} has no readings, the chart uses ${figures}.`;
   return kept ? `${kept} Before that, the chart uses ${figures}.` : `${name} has only ${figures} left.`;
 }
 
