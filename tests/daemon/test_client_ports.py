@@ -9,13 +9,15 @@ from functools import partial
 from random import Random
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.api.server import ClientServer
 from appliance.config.load import load
 from appliance.daemon import standing_by
-from appliance.daemon.client_ports import local_socket, make_local_server
+from appliance.daemon.client_ports import local_socket, lock_tokens, make_local_server
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.errors import NoLeader, Quarantined
 from appliance.host.notify import Notifier
@@ -24,6 +26,7 @@ from appliance.node.standby import StandbyNode
 from appliance.replication.status import NodeStatus, Problem, with_problems
 from appliance.rpc import Server
 from appliance.rpc.methods import GET_ADDRESS, GET_AUTO_FORWARD, GET_BACKUPS, GET_DASHBOARD, WRITE
+from appliance.security.keyring import Authority
 from raftberry_grpc.connection import Connection
 
 
@@ -86,3 +89,14 @@ async def test_a_write_that_arrives_as_the_founding_ends_is_refused_as_not_appli
     with Connection([endpoint]) as connection, pytest.raises(NoLeader, match="no cluster exists yet"):
         await asyncio.to_thread(connection.call_at, endpoint, WRITE, request, timeout_s=60)
     await founding
+
+
+def test_the_token_of_a_lock_is_that_of_0_9_0():
+    """A holder takes the token of its own node to the others, which may have another release."""
+    golden = "rbl1_oou710mLKas4voHjuNhYHScUhYpUtgK9yfcWXRTbSzUAAAAAAAAABQAAAABrcV8AbG9jay_DvA=="
+    authority = Authority(Authority.create(1).certificate, ec.derive_private_key(7, ec.SECP256R1()))
+    core = Mock(**{"me.member_id": 5, "cluster_clock.wall_ns.return_value": 1_800_000_000 * 10**9})
+    tokens = lock_tokens(Mock(**{"keyring.authority": authority}), core)
+
+    assert tokens.issue("lock/ü") == golden
+    tokens.caller_of(golden).check_key_write("lock/ü")

@@ -100,13 +100,13 @@ def describe_settings(channel: grpc.Channel, level: int) -> list[str]:
     found: list[str] = []
     if level >= ALARMS_FROM_LEVEL:
         alarms = alarm_pb2_grpc.AlarmServiceStub(channel).ListAlarms(alarm_pb2.ListAlarmsRequest())
-        found += _encoded(one.alarm for one in alarms.alarms)
+        found += encoded(one.alarm for one in alarms.alarms)
     if level >= SETTINGS_FROM_LEVEL:
         request = reading_pb2.QueryRequest(sensor="*", metric="door", include_text=True)
         texts = reading_pb2_grpc.ReadingServiceStub(channel).Query(request)
-        found += _encoded(one for answer in texts for one in answer.readings)
+        found += encoded(one for answer in texts for one in answer.readings)
         users = mqtt_pb2_grpc.MqttServiceStub(channel).ListMqttUsers(mqtt_pb2.ListMqttUsersRequest())
-        found += _encoded(users.users)
+        found += encoded(users.users)
         devices = device_pb2_grpc.DeviceServiceStub(channel).ListDevices(device_pb2.ListDevicesRequest())
         found += [f"{one.name} in {one.room}" for answer in devices for one in answer.devices if one.room]
     return found
@@ -126,15 +126,15 @@ def describe(channel: grpc.Channel) -> dict[str, list[str]]:
     tokens = access_pb2_grpc.AccessServiceStub(channel).ListTokens(access_pb2.ListTokensRequest())
     policies = policy_pb2_grpc.PolicyServiceStub(channel).ListPolicies(policy_pb2.ListPoliciesRequest())
     return {
-        "series": _encoded(series),
-        "latest": _encoded(one for answer in latest for one in answer.readings),
-        "keys": _encoded(one for answer in keys for one in answer.key_values),
-        "tokens": _encoded(tokens.tokens),
-        "policies": _encoded(policies.policies),
+        "series": encoded(series),
+        "latest": encoded(one for answer in latest for one in answer.readings),
+        "keys": encoded(one for answer in keys for one in answer.key_values),
+        "tokens": encoded(tokens.tokens),
+        "policies": encoded(policies.policies),
     }
 
 
-def _encoded(messages: Iterable[Message]) -> list[str]:
+def encoded(messages: Iterable[Message]) -> list[str]:
     return [one.SerializeToString(deterministic=True).hex() for one in messages]
 
 

@@ -11,6 +11,7 @@ An archive has a backup, the release's answers, and these data directories:
     stopped         the same after a clean stop
     migrated        `killed` after 0.8.0 has run on it, if an older release made it
     young-migrated  the same of `young`
+    upgraded        from 0.9.0 on: begun by PREVIOUS, and killed with the raise of the feature level in its log
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ from tests.process.support.stored_content import (
     write_content,
     write_settings,
 )
+from tests.process.support.stored_content_19 import check_holders, describe_19, write_content_19
 from tests.process.support.upgrading import program_in
 from tests.process.support.writers import FIRST_TIME
 
@@ -60,13 +62,12 @@ PARTS: Final = ("checkpointed", "logged")
 
 def record(program: Program, previous: Program, folder: Path, archive: Path) -> None:
     """Let a release make the content of an archive."""
-    level = runpy.run_path(str(program.root / "appliance/features.py"))["LEVEL"]
+    level = _level_of(program)
     kept = folder / "kept"
     answers = {"level": level}
     with Node(NAME, folder / "young" / NAME, program=program) as node:
         node.serve()
-        write_content(node, PARTS[0])
-        write_settings(node, PARTS[0], level)
+        _write_part(node, PARTS[0], level)
         answers["young"] = _answers_of(node, level)
         node.kill()
         _keep(node, kept / "young")
@@ -79,8 +80,7 @@ def record(program: Program, previous: Program, folder: Path, archive: Path) -> 
         write_blocks(node)
         for part in PARTS:
             node.checkpoint()
-            write_content(node, part)
-            write_settings(node, part, level)
+            _write_part(node, part, level)
         answers["killed"] = answers["stopped"] = _answers_of(node, level)
         node.kill()
         _keep(node, kept / "killed")
@@ -92,10 +92,32 @@ def record(program: Program, previous: Program, folder: Path, archive: Path) -> 
         with Node(NAME, shutil.copytree(kept / "killed", folder / "migrated" / NAME)) as node:
             _migrate(node, previous)
             _keep(node, kept / "migrated")
+    if level > features.OLDEST:
+        with Node(NAME, folder / "upgraded" / NAME, program=previous) as node:
+            node.serve()
+            _write_part(node, PARTS[0], _level_of(previous))
+            assert node.terminate() == 0, node.log[-3000:]
+            node.program = program
+            node.serve()
+            _write_part(node, PARTS[1], level)
+            answers["upgraded"] = _answers_of(node, level)
+            node.kill()
+            _keep(node, kept / "upgraded")
     (kept / "answers.json").write_text(json.dumps(answers))
     with tarfile.open(archive, "w:xz") as packed:
         for path in sorted(kept.iterdir()):
             packed.add(path, path.name)
+
+
+def _level_of(program: Program) -> int:
+    return int(runpy.run_path(str(program.root / "appliance/features.py"))["LEVEL"])
+
+
+def _write_part(node: Node, part: str, level: int) -> None:
+    write_content(node, part)
+    write_settings(node, part, level)
+    if level >= features.V0_9:
+        write_content_19(node, part)
 
 
 def _answers_of(node: Node, level: int) -> dict[str, Any]:
@@ -108,6 +130,7 @@ def _content_of(node: Node, level: int) -> dict[str, Any]:
         "lists": describe(node.channel),
         "readings": all_readings(node.channel, "*", "*"),
         "settings": describe_settings(node.channel, level),
+        **(describe_19(node.channel) if level >= features.V0_9 else {}),
     }
 
 
@@ -137,6 +160,11 @@ class Stored:
             identity = replace(decode_identity(file.read_bytes()), machine=machine_id())
             file.write_bytes(encode_identity(identity))
 
+    @property
+    def directories(self) -> list[str]:
+        """The names of the data directories that the release has left."""
+        return [name for name in ("young", "killed", "stopped", "upgraded") if name in self._answers]
+
     def answers(self, name: str) -> Any:
         return self._answers[{"migrated": "killed", "young-migrated": "young"}.get(name, name)]
 
@@ -145,8 +173,13 @@ class Stored:
         for kind, found in _content_of(node, self.level).items():
             assert found == self.answers(name)[kind], kind
 
-    def check_hash(self, name: str) -> None:
-        """Replay the log of a killed directory, and compare the hash with the release's."""
+    def _check_holders(self, node: Node, name: str) -> None:
+        if self.level >= features.V0_9:
+            check_holders(node, PARTS[1] if name == "upgraded" else PARTS[0])
+
+    def check_hash(self, name: str) -> set[str]:
+        """Replay the log of a killed directory, and compare the hash with the release's. Return the kinds in it."""
+        kinds: set[str] = set()
         answers = self.answers(name)
         with _open(shutil.copytree(self.folder / name, self.folder / f"{name}-replayed")) as directory:
             with directory.store.snapshot() as reader:
@@ -158,8 +191,10 @@ class Stored:
             for entry, index, term in directory.journal.read(
                 state.position.index + 1, count_max=count, bytes_max=1 << 30
             ):
-                state.apply_entry(index, term, entry)
+                if command := state.apply_entry(index, term, entry).command:
+                    kinds.update(operation.WhichOneof("kind") for operation in command.operations)
             assert state.hash(directory.store.snapshot()).hex() == answers["hash"]
+        return kinds
 
     def check_opens(self, name: str) -> None:
         with Node(NAME, self.folder / name) as node:
@@ -168,6 +203,7 @@ class Stored:
             self._check_watch(node)
             if name in ("killed", "migrated"):
                 self._check_merges(node)
+            self._check_holders(node, name)
 
     def _check_watch(self, node: Node) -> None:
         """Replay the log to a watch. Only the entries up to a raise to an old level are gone."""
@@ -204,6 +240,7 @@ class Stored:
         assert _digests(data) == before
         with restored(file, self.folder / f"{name}-salvaged", NAME) as node:
             self.check_content(node, name)
+            self._check_holders(node, name)
 
     def check_backup(self) -> None:
         with restored(self.folder / "backup", self.folder / "restored", NAME) as node:
@@ -212,6 +249,7 @@ class Stored:
             node.serve()
             self.check_content(node, "stopped")
             self._check_merges(node)
+            self._check_holders(node, "stopped")
 
     def check_new_member(self, previous: Program, name: str = "migrated") -> None:
         """Add a member to a cluster with old data, while `previous` leads. Then upgrade the leader."""
@@ -284,7 +322,7 @@ def _write_until_merged(node: Node) -> BySeries:
 def check_all(stored: Stored, previous: Program) -> None:
     stored.check_backup()
     print("the backup is restored whole", flush=True)
-    for name in ("young", "killed", "stopped"):
+    for name in stored.directories:
         stored.check_salvage(name)
         if stored.level < features.OLDEST:
             stored.check_refused(name)

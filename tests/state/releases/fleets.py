@@ -7,10 +7,13 @@ sensors and changes of rules, whose results depend on their place in the entry.
 from __future__ import annotations
 
 import math
+from itertools import groupby
 from random import Random
 
+from appliance import features
 from appliance.state.alarms.operations import turn_alarms
 from appliance.state.corrections import add_correction, delete_correction
+from appliance.state.write_operations import gather
 from appliance.tsdb.encoding.batch_codec import encode_batch
 from appliance.tsdb.series.fingerprints import times_checksum
 from raftberry.internal.v1.command_pb2 import Operation
@@ -21,6 +24,7 @@ from tests.state.fakes import Cluster
 from tests.state.random_operations import span_delete
 from tests.state.releases.replay import fleet_limits, fleet_options
 from tests.state.releases.subjects import DAY, HIGH, LOW, TEN
+from tests.state.releases.subjects_19 import small_write_of
 
 SENSORS = [f"s{number}" for number in range(10)]
 METRICS = ("m", "count", "LWT", "x", "y")
@@ -125,21 +129,32 @@ class Fleet(Cluster):
             operations.insert(self.one(0, self.rng.randrange(len(operations))), self.other_operation())
         if due := self.state.alarms.schedule.review(self.state.elapsed_ns, silences_from_ns=0).due:
             operations.insert(self.rng.randrange(len(operations)), turn_alarms(due, LEADER))
-        return operations
+        return list(self.gathered(operations)) if self.state.feature_level >= features.V0_9 else operations
+
+    def gathered(self, operations):
+        """Yield the operations, with most runs of small writes as one."""
+        for is_small, run in groupby(
+            operations, lambda one: bool(small_write_of(one)) and self.rng.random() < 0.9
+        ):
+            members = list(run)
+            yield from [gather(list(map(small_write_of, members)))] if is_small else members
 
 
 def fleet_history(level: int, seed: int, *, entry_count: int = 50) -> list[str]:
-    """Return steps for `replay_fleet`."""
+    """Return steps for `replay_fleet`. With an odd seed, the cluster begins at the level before."""
     steps = ([], ["look"], ["checkpoint"], ["checkpoint", "restart"])
     with fleet_limits():
-        node = Fleet(level, seed)
+        node = Fleet(features.OLDEST if seed % 2 else level, seed)
         settings = [{"set_broker": {"is_on": True}}, {"name_serving": {"member_id": LEADER, "epoch": 1}}]
         node.apply(
             *(Operation(change_settings=change) for change in settings), *map(node.rule, node.rule_names)
         )
         history = [command.hex() for command in node.commands.values()]
-        for _ in range(entry_count):
-            node.apply_unchanged(*node.entry(), elapsed_ns=node.one(0, SECOND, SECOND, TEN, TEN, MINUTE))
+        for number in range(entry_count):
+            if number == entry_count // 4 and node.state.feature_level < level:
+                node.raise_level(level)
+            else:
+                node.apply_unchanged(*node.entry(), elapsed_ns=node.one(0, SECOND, SECOND, TEN, TEN, MINUTE))
             history += [
                 node.commands[node.state.position.index].hex(),
                 *node.rng.choices(steps, (9, 4, 3, 1))[0],

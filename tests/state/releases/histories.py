@@ -32,6 +32,8 @@ from tests.state.descriptions.changes import discover, own, own_device
 from tests.state.fakes import NOW, Cluster, write
 from tests.state.random_operations import OPTIONS, random_operation
 from tests.state.releases.replay import STEPS
+from tests.state.releases.subjects import Writer
+from tests.state.releases.subjects_19 import SUBJECTS_19
 
 RULES = [
     Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0),
@@ -46,13 +48,18 @@ FIRST_KINDS = ("put", "delete", "expire", "create_token", "revoke_token")
 
 
 def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str]:
-    """Return steps for `replay`. With an odd seed, the cluster stays at the first level for long."""
+    """Return steps for `replay`. With an odd seed, the cluster stays at the first level for long.
+
+    It reaches a later level than `features.OLDEST` through that one.
+    """
     rng = Random(seed)
-    node = Cluster(OPTIONS, level=features.FIRST)
+    node = Writer(features.FIRST, seed, OPTIONS)
     raised_at = rng.randrange(25 if seed % 2 else 5)
     history = []
     for number in range(entry_count):
         if number == raised_at:
+            node.raise_level(min(level, features.OLDEST))
+        elif number == raised_at + entry_count // 5 and level > features.OLDEST:
             node.raise_level(level)
         else:
             operations = [_proposed(rng, node) for _ in range(rng.randint(1, 3))]
@@ -64,7 +71,9 @@ def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str
     return [*history, "look"]
 
 
-def _proposed(rng: Random, node: Cluster) -> Operation:
+def _proposed(rng: Random, node: Writer) -> Operation:
+    if node.state.feature_level >= features.V0_9 and rng.random() < 0.4:
+        return node.next_of(rng.choice(list(SUBJECTS_19.values())))
     is_first = node.state.feature_level == features.FIRST
     if rng.random() < (0.8 if is_first else 0.35):
         operation = random_operation(rng, node)

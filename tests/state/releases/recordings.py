@@ -7,10 +7,17 @@ import lzma
 from functools import cache
 from pathlib import Path
 
+from appliance import features
+
 FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
 
 OLDER_LEVELS = (3, 7, 11, 13, 14, 15, 16, 17)
 """The levels of the releases whose stores still open, although their entries have other results today."""
+
+
+def levels_before(level: int) -> tuple[int, ...]:
+    """Return the levels of the releases before the one with this level."""
+    return (*OLDER_LEVELS, *range(features.OLDEST, level))
 
 
 @cache

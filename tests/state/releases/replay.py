@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import sys
+import zlib
 from contextlib import ExitStack
 from hashlib import sha256
 from unittest.mock import patch
@@ -22,6 +23,8 @@ from appliance.tsdb.query import spec
 from tests.storage.memory import MemoryDisk, MemoryStore
 
 STEPS = ("checkpoint", "compact", "restart", "look")
+V0_9 = 19
+"""As in features.py, where 0.8.0 lacks it."""
 
 
 def small_options(**changes):
@@ -89,11 +92,18 @@ class Replay:
         applied = self._state.apply(len(self._commands) + 1, 1, self._commands[-1])
         results = [
             f"{one.verdict.name} {type(one.error).__name__} {one.index} {one.mod_revision} {one.deleted:d} "
-            f"{one.series_count}"
+            f"{one.series_count}{self._details(one)}"
             for one in applied.results
         ]
         digest = self._state.hash(self._store.snapshot()).hex()[:12]
         return f"entry {applied.index}: {results}, {applied.reading_count} readings, hash {digest}"
+
+    def _details(self, result):
+        """Return what a result has gained at level 19: the number of deleted keys, and the verdict of each write."""
+        if self._state.feature_level < V0_9:
+            return ""
+        writes = (f" {one.verdict.name}/{type(one.error).__name__}/{one.index}" for one in result.of_writes)
+        return f" {result.deleted_count}{''.join(writes)}"
 
     def look(self):
         found = list(answers(self._state, self._store.snapshot))
@@ -137,6 +147,7 @@ SMALL_LIMITS = {
     "HOME_VIEWS_MAX": 1, "PRICED_METERS_MAX": 2, "TOMBSTONES_MAX": 2, "SPOOL_WRITERS_MAX": 2,
     "PRODUCER_DETAILS_MAX": 280, "TOKENS_MAX": 3, "SCOPES_TOTAL_BYTES_MAX": 4, "INVITES_MAX": 2, "LOGINS_MAX": 3,
     "MQTT_USERS_MAX": 3, "MQTT_USERS_BYTES_MAX": 16, "MQTT_FILTERS_MAX": 3, "MQTT_IGNORED_BYTES_MAX": 7,
+    "FORWARD_COMMAND_POSITIONS_MAX": 2, "HANDOVERS_MAX": 3, "HOLES_MAX": 2,
 }  # fmt: skip
 STATE_TABLES = (
     "access", "alarms", "broker", "corrections", "descriptions", "keys", "outcomes", "policies", "producers",
@@ -198,8 +209,18 @@ def _digest(values):
     return sha256(repr(list(values)).encode()).hexdigest()[:8]
 
 
+def _inflated(table, key, value):
+    """Return a record, with the marks of a forwarding uncompressed: each build of zlib gives other bytes."""
+    if table == "settings" and key.startswith(b"o".hex()) and len(key) > 18:
+        value = value[:2] + zlib.decompress(bytes.fromhex(value[2:])).hex()
+    return [table, key, value]
+
+
 class SubjectReplay(Replay):
-    """Notes all fields of results, the facts, and the records of each checkpoint. Only a restart takes a hash."""
+    """Notes all fields of results, the facts, and the records of each checkpoint.
+
+    A restart takes a hash, and from level 19 on each look does.
+    """
 
     options = staticmethod(subject_options)
 
@@ -215,24 +236,44 @@ class SubjectReplay(Replay):
             one.skipped_count,
             one.correction_id,
         )
-        return f"entry {applied.index}: {said} {numbers}"
+        return f"entry {applied.index}: {said} {numbers}{self._details(one)}"
 
     def look(self):
-        return f"facts {_digest(facts(self._state))}"
+        hashes = [self.hash()] if self._state.feature_level >= V0_9 else []
+        return f"facts {_digest([*facts(self._state), *hashes])}"
+
+    def hash(self):
+        return self._state.hash(self._store.snapshot()).hex()[:8]
 
     def restart(self):
         super().restart()
-        return f"hash {self._state.hash(self._store.snapshot()).hex()[:8]}"
+        return f"hash {self.hash()}"
 
     def checkpoint(self):
         super().checkpoint()
-        records = (record for record in self.stored()["records"] if record[0] in STATE_TABLES)
+        records = (_inflated(*record) for record in self.stored()["records"] if record[0] in STATE_TABLES)
         return f"records {_digest(records)}"
 
 
 def replay_subject(history):
     with small_limits():
         return SubjectReplay().run(history)
+
+
+def subject_stores(history):
+    """Return the stores of a subject's history, each with its hash: in the middle, and at the end."""
+    stores = []
+    with small_limits():
+        replayed = SubjectReplay()
+        for half in (history[: len(history) // 2], history[len(history) // 2 :]):
+            replayed.run([*half, "checkpoint"])
+            stores.append(replayed.stored() | {"hash": replayed.hash()})
+    return stores
+
+
+def hash_of_subject_store(stored):
+    with small_limits():
+        return SubjectReplay(stored).hash()
 
 
 # The histories of fleets.py.

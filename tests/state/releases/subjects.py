@@ -6,9 +6,12 @@ Each subject returns the operations that may come next. Those that it lists more
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from random import Random
 
+from appliance import features
 from appliance.model import ValueType
+from appliance.replication.membership.feature_levels import REQUIREMENTS
 from appliance.state.alarms.operations import end_silences, turn_alarms
 from appliance.state.corrections import add_correction
 from appliance.tsdb.encoding.batch_codec import encode_batch
@@ -33,8 +36,8 @@ QUIET = {"start_minute": 8 * 60 + 5, "end_minute": 8 * 60 + 45, "time_zone": "z"
 class Writer(Cluster):
     """A cluster that draws its own history."""
 
-    def __init__(self, level, seed):
-        super().__init__(subject_options(), level=level)
+    def __init__(self, level, seed, options=None):
+        super().__init__(options or subject_options(), level=level)
         self.rng = Random(seed)
         self.totals = {}
 
@@ -43,6 +46,14 @@ class Writer(Cluster):
 
     def some(self, choices, *counts):
         return self.rng.choices(choices, k=self.one(*counts))
+
+    def next_of(self, subject):
+        """Draw one of a subject's operations that a node may propose at the cluster's feature level."""
+        return self.one(*filter(self._may_propose, subject(self)))
+
+    def _may_propose(self, operation):
+        needs = REQUIREMENTS.get(operation.WhichOneof("kind"), ())
+        return not any(need.level > self.state.feature_level and need.is_used(operation) for need in needs)
 
     def time(self):
         """Return the time of a reading: of now, late, or on either side of where the future begins."""
@@ -71,7 +82,7 @@ def serve(node):
     return [Operation(change_settings=step) for step in steps] * 200 * (not node.state.settings.epoch)
 
 
-def _alarms(node, rules, sensors):
+def alarm_operations(node, rules, sensors):
     """Return the operations that every kind of alarm has."""
     one, alarms, elapsed_ns = node.one, node.state.alarms, node.state.elapsed_ns
     name, sensor = one(*rules), one(*sensors)
@@ -127,7 +138,7 @@ LOW = {"condition": "BELOW", "limit": 2, "until": 4}
 def limits(node):
     rules = {"high": HIGH, "low": LOW, "peak": HIGH | {"until": 5}}
     values = {("a", "m"): NUMBERS, ("b", "m"): (1, 3, 5, 6), ("c", "m"): NUMBERS, ("d", "x"): (1.0,)}
-    return [*_alarms(node, rules, "abc"), *[node.write(values)] * 25]
+    return [*alarm_operations(node, rules, "abc"), *[node.write(values)] * 25]
 
 
 def texts(node):
@@ -138,7 +149,7 @@ def texts(node):
     }
     words = ("open", "open", "shut", "shut", "ajar")
     values = {("a", "m"): (*words, 1.0, 9.0, math.nan), ("b", "m"): (*words, 9), ("c", "m"): words}
-    return [*_alarms(node, rules, "abc"), *[node.write(values)] * 25]
+    return [*alarm_operations(node, rules, "abc"), *[node.write(values)] * 25]
 
 
 def silences(node):
@@ -151,7 +162,7 @@ def silences(node):
     change = one({"set_will": will}, {"delete_will": "c"})
     return [
         *serve(node),
-        *_alarms(node, {"quiet": silent, "still": silent}, ["a", "b", "z2m", "never"]),
+        *alarm_operations(node, {"quiet": silent, "still": silent}, ["a", "b", "z2m", "never"]),
         *[node.write(values)] * 14,
         *[node.change_broker([change], node.batch(values))] * 8,
         end_silences(ringing[:1], 7),
@@ -174,7 +185,7 @@ def _counted(node, step_ns):
 def meters(node):
     tap = {"condition": "COUNTS_ABOVE", "limit": 3, "until": node.one(0, 1, 3)}
     rules = {name: tap | {"within_nano": MINUTE * node.one(1, 1, 2)} for name in ("tap", "pipe")}
-    return [*_alarms(node, rules, "ab"), *[_counted(node, 3)] * 50]
+    return [*alarm_operations(node, rules, "ab"), *[_counted(node, 3)] * 50]
 
 
 def daily_meters(node):
@@ -248,7 +259,7 @@ def corrections(node):
     rules["quiet"] = {"condition": "SILENT", "for_nano": MINUTE}
     values = {("a", "m"): NUMBERS, ("b", "m"): (1, 3, 6), ("c", "m"): ("text",)}
     return [
-        *node.rng.sample(_alarms(node, rules, "ab"), 12),
+        *node.rng.sample(alarm_operations(node, rules, "ab"), 12),
         *_rounds(node, sensor),
         *[node.write(values)] * 14,
         *[added] * 6,
@@ -283,7 +294,7 @@ def devices(node):
         "is": {"condition": "IS", "text": "t"},
     }
     return [
-        *node.rng.sample(_alarms(node, rules, "abc"), 12),
+        *node.rng.sample(alarm_operations(node, rules, "abc"), 12),
         *[node.write({("a", "m"): NUMBERS, ("a", "x"): (1,), ("b", "m"): (9.0, "t"), ("c", "m"): (9,)})] * 8,
         *[Operation(set_device_change={"change": change, "delete": one(False, False, False, True)})] * 12,
         *[Operation(set_owner_fields=hiding)] * 6,
@@ -461,6 +472,8 @@ def settings(node):
             {"set_backup_reminder": one(True, False)},
         ),
     ]
+    if node.state.feature_level >= features.V0_9:
+        changes.append({"set_broker": {"topics": some("tu", 0, 1), "added_topics": some("tv", 1, 2, 4)}})
     return [Operation(change_settings=change) for change in changes]
 
 
@@ -473,19 +486,21 @@ SUBJECTS = {
 }
 
 
-def subject_history(subject: str, level: int, seed: int, *, entry_count: int = 250) -> list[str]:
-    """Return steps for `replay_subject`."""
+def subject_history(subject: Callable, level: int, seed: int, *, entry_count: int = 250) -> list[str]:
+    """Return steps for `replay_subject`. With two seeds of three, the cluster begins at the level before."""
     times = (
-        (0, HOUR, 6 * HOUR, DAY, 2 * DAY)
-        if subject == "daily_meters"
-        else (0, 0, 0, 0, TEN, TEN, TEN, MINUTE)
+        (0, HOUR, 6 * HOUR, DAY, 2 * DAY) if subject is daily_meters else (0, 0, 0, 0, TEN, TEN, TEN, MINUTE)
     )
     steps = ([], ["look"], ["checkpoint"], ["checkpoint", "restart"])
+    raised_at = (40, 80, None)[seed % 3] if level > features.OLDEST else None
     with small_limits():
-        node = Writer(level, seed)
+        node = Writer(features.OLDEST if raised_at else level, seed)
         history = [node.commands[2].hex()]
-        for _ in range(entry_count):
-            node.apply(node.one(*SUBJECTS[subject](node)), elapsed_ns=node.one(*times))
+        for number in range(entry_count):
+            if number == raised_at:
+                node.raise_level(level)
+            else:
+                node.apply(node.next_of(subject), elapsed_ns=node.one(*times))
             history += [
                 node.commands[node.state.position.index].hex(),
                 *node.rng.choices(steps, (7, 9, 3, 1))[0],
