@@ -76,7 +76,7 @@ class RestingSeries:
                 continue
             maxima = table.find(sensor, roll_up_metric(source, width, "max"))
             kind = kind_of(maxima.value_type) if maxima else NO_KIND
-            times = [time for _, time in extra.roll_up.rolled_from]
+            times = [time for _, time in extra.roll_up.rolled_from if time != NOTHING_DROPPED]
             if known := vanished.get((sensor, source)):
                 times.append(known.dropped_before)
             if times:

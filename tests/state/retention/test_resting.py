@@ -56,6 +56,15 @@ def test_the_raise_brings_back_what_retention_took_and_not_what_the_owner_delete
     assert node.hash() == node.hash_of_the_log()
 
 
+def test_the_raise_takes_no_progress_from_the_first_of_all_times_for_a_drop():
+    node = Cluster(level=features.OLDEST)
+    node.commit(set_policy(Policy("*", "*", DAY_NS, (RollUp(HOUR_NS, 0),))))
+    node.commit(write([NOTHING_DROPPED], [1.0], "pool", "t@1h.count"))
+    node.commit(mark_roll_ups([("pool", "t@1h.count")]))
+    node.raise_level()
+    assert node.state.series_count == 1
+
+
 def test_vanished_series_come_back_only_within_the_limit():
     node = Cluster(StateOptions(series_max=2), level=features.OLDEST)
     for sensor in ("first", "second"):
