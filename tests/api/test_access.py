@@ -205,6 +205,19 @@ async def test_the_next_write_on_a_connection_notices_a_changed_token(
     assert code is (grpc.StatusCode.PERMISSION_DENIED if is_narrowed else grpc.StatusCode.UNAUTHENTICATED)
 
 
+async def test_the_next_write_on_a_connection_notices_that_its_token_has_expired(node: MemoryNode) -> None:
+    clock = FakeClock()
+    brief = CreateToken(
+        name="brief", hash=hash_token("brief"), write=("*",), expires_unix_nano=clock.wall_ns() + 1
+    )
+    await node.commit(command_pb2.Operation(create_token=brief))
+    async with serving(node, access=Access(lambda: node.state.access, clock, is_token_required=True)) as api:
+        await api.using("brief").call(WRITE, readings=readings("s"))
+        clock.now_ns += 1
+        refusal = await api.using("brief").refusal(WRITE, readings=readings("s"))
+    assert refusal.code() is grpc.StatusCode.UNAUTHENTICATED
+
+
 async def test_a_write_lends_its_rights_to_no_other_call_on_its_connection(secured: Api) -> None:
     await secured.using("operator").call(WRITE, readings=readings("kitchen"))
     assert await code_of(secured, WRITE.path) is grpc.StatusCode.UNAUTHENTICATED
