@@ -95,7 +95,7 @@ class GatedHandlers(grpc.GenericRpcHandler):
         self._access = access
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        """Return the handler of a call. gRPC calls this in the call's own context, before it reads the request."""
+        """Return the handler of a call. The server asks in a new context, before it reads the request."""
         method: Any = handler_call_details.method
         handler = self._handlers.get(method)
         token = _TOKENS.get(method, Token.OPERATOR)
@@ -120,6 +120,7 @@ class GatedHandlers(grpc.GenericRpcHandler):
             return _refusal(error)
         _CALLER.set(caller)
         if method == WRITE.path and isinstance(handler, Immediate):
+            # The connection's next writes with this token skip all of the above, except for what `check` does.
             return Immediate(handler.begin, readmit=caller.check)
         if caller.is_limited and isinstance(handler, grpc.RpcMethodHandler) and handler.response_streaming:
             return self._ending_with_token(handler, caller)

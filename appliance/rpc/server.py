@@ -1,8 +1,9 @@
 """A gRPC server on the asyncio loop. gRPC's core handles connections, HTTP/2, TLS and limits.
 
 Invariant: every call from the core gets exactly one status, and a bug in a handler fails only its own call. A call
-passes these steps: its headers arrive; the handlers' `service` is asked, before the body is read; its handler runs as
-a task, or directly if it is `Immediate`; its status is sent. Loop thread only.
+passes these steps: its headers arrive; the handlers' `service` is asked before the body is read, unless the
+connection's last handler readmits the call; its handler runs as a task, or directly if it is `Immediate`; its status
+is sent. Loop thread only.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Immediate(Struct, frozen=True):
     """A unary method without a task. `begin(request, call)` returns at once, and the call must be ended later.
 
     With `readmit`, the handler also gets the connection's next calls of this method with the same metadata, without
-    a lookup. It is called for each of them. If it raises, the handler is looked up anew.
+    a lookup and in the same context. `readmit` is called for each of them. If it raises, the handler is looked up anew.
     """
 
     begin: Callable[[bytes, Call], None]
@@ -68,7 +69,9 @@ class _Admission(Struct):
     handler: Immediate
     context: contextvars.Context
 
-    def covers(self, call: Call) -> bool:
+    def admit(self, call: Call) -> bool:
+        """Return whether the call may have the same handler. `readmit` has then counted it."""
+        # A proxy sends the calls of many clients on one connection, and only their metadata tells them apart.
         if call.method != self.head.method or call.invocation_metadata() != self.head.invocation_metadata:
             return False
         try:
@@ -184,7 +187,7 @@ class Server:
     def _dispatch(self, event: Any) -> None:
         call = Call(event, self._loop, self._completions, self._ended)
         self._calls.add(call)
-        if (admission := self._admissions.get(call.peer())) is not None and admission.covers(call):
+        if (admission := self._admissions.get(call.peer())) is not None and admission.admit(call):
             call.receive(partial(self._begin, call, admission.handler, admission.context))
             return
         context = contextvars.copy_context()

@@ -10,12 +10,14 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from appliance.consensus.slow_link import PERIOD_NS_MIN
 from appliance.node.status.leader_problems import slow_leader_problem
 from appliance.node.status.waiting_writes import waiting_problem
+from appliance.replication.writes.group_commit import Timing
 from appliance.replication.writes.outcome import Done, Outcome
+from appliance.replication.writes.pauses import Pause
 from appliance.state import OperationResult
 from appliance.state.operations import put_key
 from appliance.times.nanoseconds import TIME_MAX
@@ -74,13 +76,15 @@ class _Sensor(Client):
         writes = _process_of(self.machine).core.writes
         submit = writes.submit
 
-        def submit_and_note(operation: Operation, deadline_ns: int, done: Done, *timing: Any) -> None:
+        def submit_and_note(
+            operation: Operation, deadline_ns: int, done: Done, timing: Timing, pause: Pause
+        ) -> None:
             def note(outcome: Outcome) -> None:
                 if isinstance(outcome, OperationResult):
                     self.served_ns = self._schedule.now_ns
                 done(outcome)
 
-            submit(operation, deadline_ns, note, *timing)
+            submit(operation, deadline_ns, note, timing, pause)
 
         vars(writes)["submit"] = submit_and_note
 

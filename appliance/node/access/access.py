@@ -3,8 +3,8 @@
 Invariant: where tokens are required, a request is refused unless its token is known, not revoked and not expired. An
 operator's call needs a token even where others need none, because every account of a machine reaches its loopback. A
 Caller may do what its token's globs allow, and nothing else. A revocation takes effect when this node applies it:
-long streams call `check` again for each of their messages. Loop thread only. Used by the client API and by the web
-port.
+whoever keeps a Caller, as a stream or a writer's connection does, calls `check` again for each request. Loop thread
+only. Used by the client API and by the web port.
 """
 
 from __future__ import annotations
@@ -66,9 +66,9 @@ class Caller(Protocol):
         """A value that is equal only for callers that may read the same series and keys."""
 
     def check(self) -> None:
-        """Count one more request on a stream against the token's rate, and check that the token is still valid.
+        """Count one more request against the token's rate, and check that the token is still valid.
 
-        Raises RateLimited, and Unauthenticated if the token was revoked or has expired.
+        Raises RateLimited, and Unauthenticated if the token was revoked, has expired or has other rights now.
         """
 
     def check_valid(self) -> None:

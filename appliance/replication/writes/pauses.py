@@ -34,8 +34,11 @@ class Pause(Struct, gc=False):
 
     duration_ns: int
     ended_ns: int
-    line: _Activity
+    connection: _Activity
+    """That of its connection, or of its kind of operation if it has none."""
+
     sender: _Activity
+    """That of its series if the connection is new or shared. Otherwise that of the connection."""
 
 
 class Pauses:
@@ -53,21 +56,21 @@ class Pauses:
         key = connection or (
             "write_batch" if isinstance(operation, SmallWrite) else operation.WhichOneof("kind")
         )
-        sender = line = activities.get(key) or activities.setdefault(key, _Activity())
-        if line.is_waiting:
-            line.shared_until_ns = now_ns + SHARED_NS
-        if now_ns < line.shared_until_ns or line.last_ns == -TIME_MAX:
+        sender = activity = activities.get(key) or activities.setdefault(key, _Activity())
+        if activity.is_waiting:
+            activity.shared_until_ns = now_ns + SHARED_NS
+        if now_ns < activity.shared_until_ns or activity.last_ns == -TIME_MAX:
             origin = connection.address if connection else key
             series = hash((origin, subject_of(operation)))
-            sender = activities.setdefault(series, _Activity(line.last_ns))
-        pause = Pause(now_ns - sender.last_ns, now_ns, line, sender)
-        line.last_ns = sender.last_ns = now_ns
-        line.is_waiting = True
+            sender = activities.setdefault(series, _Activity(activity.last_ns))
+        pause = Pause(now_ns - sender.last_ns, now_ns, activity, sender)
+        activity.last_ns = sender.last_ns = now_ns
+        activity.is_waiting = True
         return pause
 
 
 def begin_pauses(answered: Iterable[Pause], now_ns: int) -> None:
     """Begin the next pause of each sender whose write was answered."""
     for pause in answered:
-        pause.line.last_ns = pause.sender.last_ns = now_ns
-        pause.line.is_waiting = False
+        pause.connection.last_ns = pause.sender.last_ns = now_ns
+        pause.connection.is_waiting = False
