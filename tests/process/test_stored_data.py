@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from tests.process.support.stored_data import Stored
 from tests.process.support.stored_lines import NAME, check_written_on
 
 DATA = ROOT / "tests" / "data"
-PREVIOUS = "ae32dc0"
+V0_9 = "41a2320"
+V0_8 = "ae32dc0"
 OLDER = ("eee7bda", "364952f", "3fe48d6", "9efb865", "7198891", "51028cb", "5270f80", "b0a9ced")
 
 
@@ -21,16 +23,26 @@ def unpack(commit: str, folder: Path) -> Stored:
 
 
 @pytest.mark.parametrize("name", ["young", "killed"])
-def test_the_log_of_the_previous_release_gives_its_hash(tmp_path: Path, name: str) -> None:
-    unpack(PREVIOUS, tmp_path).check_hash(name)
+def test_the_log_of_0_8_0_gives_its_hash(tmp_path: Path, name: str) -> None:
+    unpack(V0_8, tmp_path).check_hash(name)
 
 
-@pytest.mark.parametrize("name", ["young", "killed", "stopped"])
-def test_a_directory_of_the_previous_release_opens_whole(tmp_path: Path, name: str) -> None:
-    unpack(PREVIOUS, tmp_path).check_opens(name)
+@pytest.mark.parametrize("name", ["young", "killed", "upgraded"])
+def test_the_log_of_0_9_0_gives_its_hash(tmp_path: Path, name: str) -> None:
+    kinds = unpack(V0_9, tmp_path).check_hash(name)
+
+    assert kinds >= {"transact", "write_gathered", "change_handovers", "change_forwarding"}
+    assert ("raise_feature_level" in kinds) is (name != "killed")
 
 
-@pytest.mark.parametrize("commit", [*OLDER, PREVIOUS])
+@pytest.mark.parametrize(
+    ("commit", "name"), [*product((V0_8, V0_9), ("young", "killed", "stopped")), (V0_9, "upgraded")]
+)
+def test_a_directory_from_0_8_0_on_opens_whole(tmp_path: Path, commit: str, name: str) -> None:
+    unpack(commit, tmp_path).check_opens(name)
+
+
+@pytest.mark.parametrize("commit", [*OLDER, V0_8, V0_9])
 def test_a_backup_has_its_content_also_after_merges(tmp_path: Path, commit: str) -> None:
     unpack(commit, tmp_path).check_backup()
 
@@ -42,10 +54,10 @@ def test_an_older_directory_is_refused_and_stays_unchanged(tmp_path: Path, commi
         stored.check_refused(name)
 
 
-@pytest.mark.parametrize("commit", [*OLDER, PREVIOUS])
+@pytest.mark.parametrize("commit", [*OLDER, V0_8, V0_9])
 def test_a_salvage_gives_the_same_readings_keys_and_settings(tmp_path: Path, commit: str) -> None:
     stored = unpack(commit, tmp_path)
-    for name in ("young", "killed", "stopped"):
+    for name in stored.directories:
         stored.check_salvage(name)
 
 

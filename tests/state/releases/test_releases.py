@@ -1,4 +1,4 @@
-"""The state machine answers as the previous release did, at that release's feature level, and goes on from its stores.
+"""The state machine answers as each release from 0.8.0 on did, at its feature level, and goes on from its stores.
 
 The real releases made the files in tests/data/releases, with record.py. A failure here means that nodes of two versions
 would diverge during an upgrade. Never record again to mend it: give the change a new feature level.
@@ -11,20 +11,29 @@ import pytest
 from appliance import features
 from appliance.errors import CorruptData
 from appliance.model import Position
+from appliance.replication.membership.feature_levels import REQUIREMENTS
 from appliance.state import StateMachine, small_writes
+from raftberry.internal.v1.command_pb2 import Command
 from tests.state.fakes import FakeReader, seeds
 from tests.state.releases.record import (
     RECORDED_FLEET_COUNT,
     YOUNG_COUNT,
     check_lines,
+    recorded_seeds,
     upgrades,
 )
-from tests.state.releases.recordings import OLDER_LEVELS, recorded
-from tests.state.releases.replay import replay, replay_fleet, replay_subject
-from tests.state.releases.subjects import SUBJECTS
+from tests.state.releases.recordings import OLDER_LEVELS, levels_before, recorded
+from tests.state.releases.replay import STEPS, hash_of_subject_store, replay, replay_fleet, replay_subject
+from tests.state.releases.subjects_19 import SUBJECTS_19, subjects_of
 
 pytestmark = pytest.mark.slow
-each_release = pytest.mark.parametrize("level", [features.OLDEST])
+RELEASED_LEVELS = (features.OLDEST, features.V0_9)
+each_release = pytest.mark.parametrize("level", RELEASED_LEVELS)
+
+
+def restored(records: list[list[str]], index: int) -> StateMachine:
+    tables = {(table, bytes.fromhex(key)): bytes.fromhex(value) for table, key, value in records}
+    return StateMachine.restore(FakeReader(Position(index, 1), tables))
 
 
 def formats(stores: list[dict]) -> set[tuple[str, str]]:
@@ -52,13 +61,58 @@ def test_a_store_of_the_release_goes_on_as_it_did_there(level: int, seed: int) -
         check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
 
 
-@each_release
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
-@pytest.mark.parametrize("subject", SUBJECTS)
+@pytest.mark.parametrize(
+    ("subject", "level", "seed"),
+    [
+        pytest.param(
+            subject, level, seed, marks=[pytest.mark.long] if seed and subject not in SUBJECTS_19 else []
+        )
+        for level in RELEASED_LEVELS
+        for subject in subjects_of(level)
+        for seed in recorded_seeds(subject, level)
+    ],
+)
 def test_a_table_goes_through_a_dense_history_as_in_the_release(subject: str, level: int, seed: int) -> None:
     history, lines = recorded(level, "subjects")[f"{subject}-{seed}"]
 
     check_lines(replay_subject(history), lines)
+
+
+def test_the_stores_of_the_subjects_open_with_the_hashes_of_the_release() -> None:
+    for name, stores in recorded(features.V0_9, "stores").items():
+        assert list(map(hash_of_subject_store, stores)) == [store["hash"] for store in stores], name
+
+
+def test_each_new_operation_takes_effect_in_the_recording_of_level_19() -> None:
+    applied = [
+        Command.FromString(bytes.fromhex(step)).operations[0]
+        for history, lines in recorded(features.V0_9, "subjects").values()
+        for step, line in zip(history, lines, strict=True)
+        if step not in STEPS and " APPLIED " in line
+    ]
+
+    for kind, requirements in REQUIREMENTS.items():
+        for needed in (one for one in requirements if one.level == features.V0_9):
+            assert any(one.HasField(kind) and needed.is_used(one) for one in applied), needed.subject
+    assert len({one.change_handovers.step for one in applied if one.HasField("change_handovers")}) == 6
+    assert any(one.turn_alarms.windows for one in applied)
+
+
+def test_each_new_record_is_in_the_stores_of_level_19() -> None:
+    stores = [store for pair in recorded(features.V0_9, "stores").values() for store in pair]
+    settings = {
+        bytes.fromhex(key) for store in stores for table, key, _ in store["records"] if table == "settings"
+    }
+    states = [restored(store["records"], store["index"]) for store in stores]
+    series = [state.find_series(*names) for state in states for names in state.series_names()]
+
+    assert {key[:1] for key in settings} >= {b"o", b"w", b"x", b"y"}
+    assert {key[9:10] for key in settings if key.startswith(b"o")} == {b"", b"c", b"l", b"t"}
+    assert ("keys", "02") in formats(stores)
+    assert any(one.is_resting for one in series)
+    assert any(one.brought for one in series)
+    assert any(one.metric.endswith(".min") and one.roll_up for one in series), "a hole"
+    assert any(one.cursor for state in states for one in state.alarms.instances.values())
 
 
 @each_release
@@ -86,8 +140,9 @@ def test_entries_before_the_first_raise_have_the_results_and_hashes_of_the_relea
         check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
 
 
-@each_release
-@pytest.mark.parametrize("older_level", OLDER_LEVELS)
+@pytest.mark.parametrize(
+    ("level", "older_level"), [(level, older) for level in RELEASED_LEVELS for older in levels_before(level)]
+)
 def test_the_records_of_an_older_release_go_on_as_they_did_in_the_previous_one(
     level: int, older_level: int
 ) -> None:
@@ -99,9 +154,6 @@ def test_the_records_of_an_older_release_go_on_as_they_did_in_the_previous_one(
 
 def test_a_store_of_the_first_release_without_its_heads_is_refused() -> None:
     records = recorded(OLDER_LEVELS[0], "sample")
-    tables = {
-        (table, bytes.fromhex(key)): bytes.fromhex(value) for table, key, value in records if table != "heads"
-    }
 
     with pytest.raises(CorruptData, match="has no head"):
-        StateMachine.restore(FakeReader(Position(9, 1), tables))
+        restored([record for record in records if record[0] != "heads"], 9)
