@@ -8,7 +8,7 @@ from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
-from appliance.times.nanoseconds import DAY_NS, HOUR_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.series.stats import NOTHING_DROPPED
 from raftberry.internal.v1 import command_pb2
@@ -144,4 +144,15 @@ def test_imported_windows_before_the_first_reading_stand_for_dropped_ones(level,
     assert series.dropped_before == dropped_before
     assert series.brought == range(2 * HOUR_NS if level == features.V0_9 else 0)
     assert series.roll_up is None
+    assert node.hash() == node.hash_of_the_log()
+
+
+def test_a_window_at_the_last_of_all_times_leaves_the_same_state_after_a_restart():
+    node = Cluster()
+    node.unix_ns = 0  # Without a clock, no window is of the future.
+    node.commit(write([1], [1.0], "pool", "t"))
+    producer = IMPORT_PRODUCER_PREFIX + "0" * 32
+    node.commit(write([TIME_MAX], [3.0], "pool", "t@1h.max", producer_id=producer, sequence=1))
+    node.reopen()
+    node.commit(drop_readings([("pool", "t", DAY_NS)]))
     assert node.hash() == node.hash_of_the_log()
