@@ -9,12 +9,12 @@ Loop thread only.
 
 from __future__ import annotations
 
-from appliance.names.roll_ups import roll_up_metric, rolled_from
+from appliance.names.roll_ups import roll_up_metric, rolled_from, width_key
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, kind_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.series.limit import is_roll_up_key
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra
+from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra, recorded_times
 from appliance.tsdb.series.table import Remains, SeriesTable
 
 
@@ -76,7 +76,9 @@ class RestingSeries:
                 continue
             maxima = table.find(sensor, roll_up_metric(source, width, "max"))
             kind = kind_of(maxima.value_type) if maxima else NO_KIND
-            times = [time for _, time in extra.roll_up.rolled_from if time != NOTHING_DROPPED]
+            times = [
+                time for time in recorded_times(extra.roll_up, width_key(width)) if time != NOTHING_DROPPED
+            ]
             if known := vanished.get((sensor, source)):
                 times.append(known.dropped_before)
             if times:

@@ -14,7 +14,7 @@ from appliance.names.roll_ups import Width, is_allowed, roll_up_metric, rolled_f
 from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import RollUpProgress
+from appliance.tsdb.series.stats import RollUpProgress, recorded_holes, recorded_times
 from appliance.tsdb.series.table import SeriesTable
 
 HOLES_MAX: Final = 8
@@ -37,9 +37,9 @@ def record_holes(
             _record_late_begin(table, series, width, index)
         if start >= end:
             continue
-        edges = _edges_of(minima)
-        if edges and edges[-1] > stored_until:
-            start, end = min(edges[-2], start), max(edges[-1], end)
+        holes = recorded_holes(minima.roll_up, width_key(width))
+        if holes and holes[-1][1] > stored_until:
+            start, end = min(holes[-1][0], start), max(holes[-1][1], end)
         _add_hole(table, minima, width, range(start, end), index)
 
 
@@ -49,7 +49,7 @@ def _record_late_begin(table: SeriesTable, series: Series, width: Width, index: 
     if (
         maxima
         and maxima.value_type is not None
-        and not maxima.roll_up
+        and not recorded_times(maxima.roll_up, width_key(width))
         and series.first_time < maxima.first_time
     ):
         table.begin_change(maxima)
@@ -65,15 +65,10 @@ def _minima_of(table: SeriesTable, series: Series) -> Iterator[tuple[Series, Wid
                 yield minima, width
 
 
-def _edges_of(minima: Series) -> list[int]:
-    return [time for _, time in minima.roll_up.rolled_from] if minima.roll_up else []
-
-
 def _add_hole(table: SeriesTable, minima: Series, width: Width, hole: range, index: int) -> None:
     """Add a hole, and merge it with those that it overlaps."""
-    known = _edges_of(minima)
     edges: list[int] = []
-    for start, end in sorted([*zip(known[::2], known[1::2], strict=False), (hole.start, hole.stop)]):
+    for start, end in sorted([*recorded_holes(minima.roll_up, width_key(width)), (hole.start, hole.stop)]):
         if edges and start < edges[-1]:
             edges[-1] = max(edges[-1], end)
         else:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from appliance import limits
 from appliance.model import ValueType
-from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns
+from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns, width_key
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, Corrections, Link
 from appliance.tsdb.encoding.chunks import Span, clip
@@ -31,7 +31,7 @@ from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.windows import Numbering
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import NOTHING_BROUGHT, StatColumns
+from appliance.tsdb.series.stats import NOTHING_BROUGHT, StatColumns, recorded_holes, recorded_times
 from appliance.tsdb.series.view import ReadStored, SeriesView, StoredSpan, stored_spans, view_series
 from appliance.util.cached_property import cached_property
 
@@ -209,12 +209,13 @@ class Part(Struct, frozen=True, eq=False):
     def holes(self) -> list[range]:
         """The spans of windows that lack readings, because no policy had the roll-up when these were dropped."""
         minima = self.stored("min")
-        recorded = minima.view.roll_up.rolled_from if minima and minima.view.roll_up else ()
+        recorded = recorded_holes(minima.view.roll_up, width_key(self.roll_up.width)) if minima else ()
         windows = self.roll_up.windows
-        return [
-            range(windows.begin_of(start), windows.end_of(end - 1))
-            for (_, start), (_, end) in zip(recorded[::2], recorded[1::2], strict=False)
-        ]
+        return [range(windows.begin_of(start), windows.end_of(end - 1)) for start, end in recorded]
+
+    def recorded_time(self, view: SeriesView) -> int:
+        """Return the time that retention has recorded in the counts or the maxima (state/retention/policies.py)."""
+        return max(recorded_times(view.roll_up, width_key(self.roll_up.width)), default=TIME_MIN)
 
     @property
     def stored_until(self) -> int:
@@ -331,7 +332,7 @@ class History:
             if (start := _first_time(maxima)) < end:
                 parts.insert(0, replace(whole, start=max(start, link.start), end=min(end, link.end)))
                 finer = maxima
-                lacks_before = max(maxima.view.dropped_before, recorded_time(maxima.view))
+                lacks_before = max(maxima.view.dropped_before, whole.recorded_time(maxima.view))
         self.parts += [part for part in parts if part.start < part.end]
         if own and own.first_time < own.dropped_before:
             for part in parts:
@@ -440,12 +441,6 @@ def filled_spans(
             others = (part.counted(counted.times.item(0), ends.item(-1) - 1) for part in preferred)
             runs += filled_runs(counted, ends, windows.grid(), others, readings)
     return [range(max(run.start, whole.link.start), min(run.stop, whole.link.end)) for run in runs]
-
-
-def recorded_time(view: SeriesView) -> int:
-    """Return the time that retention has recorded in a roll-up's counts or maxima (state/retention/policies.py)."""
-    recorded = view.roll_up.rolled_from if view.roll_up else ()
-    return max((time for _, time in recorded), default=TIME_MIN)
 
 
 def _outlasts(wider: Part, part: Part) -> bool:

@@ -87,6 +87,20 @@ class RollUpProgress(NamedTuple):
     rolled_from: tuple[tuple[int, int], ...]
 
 
+def recorded_times(progress: RollUpProgress | None, width_key: int) -> list[int]:
+    """Return the times that retention has recorded in one of the series of a roll-up with this width.
+
+    While its zone was unknown, that was an ordinary series. So it may also have progress, but of other widths.
+    """
+    return [time for key, time in progress.rolled_from if key == width_key] if progress else []
+
+
+def recorded_holes(progress: RollUpProgress | None, width_key: int) -> list[tuple[int, int]]:
+    """Return the start and the end of each hole that a roll-up's minima record (state/retention/roll_up_holes.py)."""
+    edges = recorded_times(progress, width_key)
+    return list(zip(edges[::2], edges[1::2], strict=False))
+
+
 class Extra(NamedTuple):
     """Attributes that few series have.
 

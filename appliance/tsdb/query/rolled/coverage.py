@@ -16,7 +16,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Link
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.query.gaps.filled import compared_span
-from appliance.tsdb.query.history import WIDTHS_MAX, Part, Sources, filled_spans, recorded_time, whole_parts
+from appliance.tsdb.query.history import WIDTHS_MAX, Part, Sources, filled_spans, whole_parts
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.windows import WindowGrid
 from appliance.tsdb.series.view import SeriesView
@@ -59,7 +59,9 @@ class Coverage:
                 for whole, counts in counted
                 if counts.value_type is INTEGER_TYPE and whole.stored("count")
             ]
-        dropped_whole_before = max((recorded_time(counts) for _, counts in counted), default=TIME_MIN)
+        dropped_whole_before = max(
+            (whole.recorded_time(counts) for whole, counts in counted), default=TIME_MIN
+        )
         gone_before = dropped_before = max(dropped_whole_before, sources.dropped_before[link.series.names])
         born = _born(counted)
         if as_chart:
@@ -74,7 +76,7 @@ class Coverage:
         preferred: list[Part] = []
         for whole, counts in counted:
             windows = whole.roll_up.windows
-            end = max(windows.end_of(counts.last_time), recorded_time(counts))
+            end = max(windows.end_of(counts.last_time), whole.recorded_time(counts))
             parts = [
                 replace(whole, start=gap.start, end=gap.stop) for gap in _within(gaps, counts.first_time, end)
             ]
@@ -143,7 +145,7 @@ def _born(counted: list[tuple[Part, SeriesView]]) -> int:
 
 def _lacks_before(whole: Part, counts: SeriesView) -> int:
     """Return the time before which a roll-up's windows were dropped, or never computed. TIME_MIN if it has all."""
-    return max(counts.dropped_before, recorded_time(whole.maxima.view))
+    return max(counts.dropped_before, whole.recorded_time(whole.maxima.view))
 
 
 def _within(spans: Iterable[range], start: int, end: int) -> list[range]:
