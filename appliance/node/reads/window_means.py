@@ -66,11 +66,7 @@ def _kept_from(state: StateMachine, names: Names, start: int) -> int | None:
     chain = {link.names for link in state.corrections.present.chain(names)}
     series = state.find_series(*names)
     # Each series of a chain has its own policy.
-    kept_from = (
-        max(series.first_time, series.dropped_before, series.brought.stop)
-        if series and len(chain) == 1
-        else TIME_MAX
-    )
+    kept_from = max(series.first_time, series.complete_from) if series and len(chain) == 1 else TIME_MAX
     return kept_from if kept_from > start and state.corrections.roll_ups_of(chain) else None
 
 

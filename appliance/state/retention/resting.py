@@ -31,7 +31,7 @@ class RestingSeries:
 
     def remember(self, series: Series, dropped_before: int = NOTHING_DROPPED) -> None:
         """Note a series that is about to be deleted with its last reading. `add_emptied` must follow."""
-        dropped_before = max(dropped_before, series.dropped_before, series.brought.stop)
+        dropped_before = max(dropped_before, series.complete_from)
         if self.is_enabled and not series.is_text and dropped_before != NOTHING_DROPPED:
             extra = Extra(
                 series.unit, series.labels, is_from_mqtt=series.is_from_mqtt, brought=series.brought

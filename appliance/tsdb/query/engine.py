@@ -205,7 +205,7 @@ def _may_reach_dropped(table: SeriesTable, spec: QuerySpec) -> bool:
     first = spec.first if FROM_PREVIOUS.isdisjoint(spec.aggregations) else TIME_MIN
     if not _has_glob(spec):
         named = table.unsorted(spec.sensor, spec.metric)
-        return any(max(series.dropped_before, series.brought.stop) > first for series in named)
+        return any(series.complete_from > first for series in named)
     candidates = table.rows_with_roll_ups(spec.sensor, spec.metric)
     if (table.stats.array[DROPPED_BEFORE][candidates] > first).any():
         return True

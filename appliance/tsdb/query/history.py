@@ -203,7 +203,7 @@ class Part(Struct, frozen=True, eq=False):
     def counted(self, first: int, last: int) -> Iterator[Counted]:
         """Yield the spans and the counts of the windows that overlap first <= time <= last."""
         for piece in self.counts(max(self.roll_up.windows.begin_of(first), TIME_MIN), last):
-            yield piece.times, self.window_ends(piece.times) - 1, piece.values.astype(np.int64, copy=False)
+            yield piece.times, self.window_ends(piece.times) - 1, piece.values
 
     @property
     def holes(self) -> list[range]:

@@ -185,6 +185,11 @@ class Series:
         self.stats.extras[self.row] = self.extra._replace(brought=span)
 
     @property
+    def complete_from(self) -> int:
+        """The time from which the series surely has every reading that its roll-ups count."""
+        return max(self.dropped_before, self.brought.stop)
+
+    @property
     def cuts(self) -> tuple[Cut, ...]:
         """The deletions of readings that no checkpoint has applied to the store yet."""
         cuts = self.extra.cuts
