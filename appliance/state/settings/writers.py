@@ -273,7 +273,8 @@ class WriterTable:
         spans = self.share(series, writer)
         if self.is_holder(writer, series.series_ref) and step != ChangeHandovers.LEAVE:
             is_all = step == ChangeHandovers.LEAVE_WITH_ALL
-            spans = [Span(TIME_MIN if is_all else record.handovers[-1].since_unix_nano + 1, series.last_time)]
+            first = TIME_MIN if is_all else record.handovers[-1].since_unix_nano + 1
+            spans = [Span(first, series.last_time)] if first <= TIME_MAX else []
         record.leaver = writer
         for span in spans:
             record.taken.add(first_unix_nano=span.first, last_unix_nano=span.last)

@@ -11,6 +11,7 @@ from appliance.names.twins import split_twin, twin_of
 from appliance.state.retention.policies import set_policy
 from appliance.state.settings.handovers import SETTLED_AFTER_READINGS
 from appliance.state.settings.writers import mover_name
+from appliance.times.nanoseconds import TIME_MAX
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.command_pb2 import ChangeHandovers
 from tests.state.fakes import Cluster, write
@@ -107,3 +108,11 @@ def test_the_records_have_their_golden_bytes() -> None:
 def test_the_twins_of_long_names_fit_and_differ() -> None:
     twins = {twin_of("x" * 199 + last, "db:b") for last in "12"}
     assert [(len(twin), split_twin(twin)[1]) for twin in twins] == [(200, "db:b")] * 2
+
+
+def test_a_successor_has_appended_nothing_after_the_last_of_all_times() -> None:
+    node = Cluster()
+    assert is_taken(node, "db:a", [TIME_MAX])
+    assert is_done(node, "db:b", ChangeHandovers.REPEAT)
+    assert is_done(node, "db:b", ChangeHandovers.LEAVE_WITH_APPENDED)
+    assert not node.state.settings.writers.handovers_of(1).taken
