@@ -1,6 +1,6 @@
 """The figures that the README leads with: many sensors with the SDK's message, beside etcd and another version.
 
-    script/benchmark headline --against COMMIT [--rounds N] [--source]  measure, in about ten minutes
+    script/benchmark headline --against COMMIT [--rounds N] [--source]  measure, in a quarter of an hour
     script/benchmark headline --publish                                 put the last run into the pages
 
 Sensors write in loops, by calls as the SDK does and by streams, and once a second. They and single readings are
