@@ -23,7 +23,7 @@ from appliance import __version__, features
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NoLeader, NotApplied
-from appliance.model import ClusterId, Member, MemberId
+from appliance.model import IMPORT_PRODUCER_PREFIX, ClusterId, Member, MemberId
 from appliance.names.origins import Origin
 from appliance.node.links import CoreLinks
 from appliance.node.runtime import Node
@@ -144,6 +144,7 @@ class MemoryNode(Node):
         readings: Mapping[int, Any],
         *origins: Origin,
         is_from_mqtt: bool = False,
+        is_import: bool = False,
     ) -> OperationResult:
         """Write values by their times. The first value's type decides between floats, integers and text."""
         values = list(readings.values())
@@ -161,6 +162,8 @@ class MemoryNode(Node):
         operation = self.state.write_operation(batch)
         if is_from_mqtt:
             operation.write_batch.is_from_mqtt = True
+        if is_import:
+            operation.producer_id = IMPORT_PRODUCER_PREFIX + "0" * 32
         return await self.commit(operation)
 
     async def chunks(self, sensor: str, metric: str) -> list[QueryChunk]:

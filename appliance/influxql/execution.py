@@ -94,6 +94,11 @@ class Execution:
         is_limited = self._plan.statement.row_limit is not None
         return self._is_subquery and not (self._plan.calls or is_limited or self._fill == "previous")
 
+    @property
+    def has_losses(self) -> bool:
+        """Whether a function has left out a result that needs readings which only roll-ups hold. Ask after `rows`."""
+        return bool(self._losses.by_group)
+
     def rows(self) -> Iterator[Points]:
         """Yield the result in batches of rows. Column i is in `beside[i]`. Raises StatementError, NotApplied."""
         if self._span.start_ns >= self._span.end_ns:

@@ -19,6 +19,7 @@ from appliance.influxql.functions import FUNCTIONS, Aggregate
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan
 from appliance.influxql.stored import Groups, ReadRequest, tag_values
+from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.selector import TagCondition
 
 
@@ -83,7 +84,16 @@ class Subquery:
         if self._newest is None or not (found := list(self._newest.lost())):
             return
         outer = self._newest.groups.within(groups)
+        statement = self._plan.statement
+        counts_from_oldest = (
+            statement.row_limit or statement.row_offset
+        ) and not self._workspace.is_descending
         for group, lost in found:
+            if self._plan.calls or statement.row_limit or statement.row_offset:
+                # Such rows lie at their windows' starts, or depend on their neighbours.
+                lost.earliests = lost.starts
+                until = TIME_MAX if counts_from_oldest else lost.ends.item(-1)
+                lost.doubted_until = max(lost.doubted_until, until)
             # The bounds are those of stored values, and not of what the subquery computes from them.
             lost.least, lost.greatest = -math.inf, math.inf
             yield outer.item(group), lost

@@ -39,8 +39,9 @@ def select_tables(plan: Plan, workspace: Workspace, epoch: str) -> tuple[Iterato
 
     Read each table before the next. Raises StatementError, NotApplied.
     """
-    points, groups = rows_that_fit(plan, workspace)
-    return _tables(plan, workspace, epoch, points, groups), list(about_dropped(plan, workspace.scan))
+    points, execution = rows_that_fit(plan, workspace)
+    warnings = list(about_dropped(plan, workspace.scan, has_losses=execution.has_losses))
+    return _tables(plan, workspace, epoch, points, execution.groups), warnings
 
 
 def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups: Groups) -> Iterator[Table]:

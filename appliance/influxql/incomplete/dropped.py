@@ -49,9 +49,9 @@ def wants_roll_ups(plan: Plan, scan: Scan, readable: Span) -> bool:
     return scan.may_lack_readings(readable.start_ns)
 
 
-def about_dropped(plan: Plan, scan: Scan) -> Iterator[str]:
+def about_dropped(plan: Plan, scan: Scan, *, has_losses: bool) -> Iterator[str]:
     """Yield the warnings of an executed plan about dropped readings."""
-    yield from islice(_about_readings(plan, scan), 1)
+    yield from islice(_about_readings(plan, scan, has_losses=has_losses), 1)
     if scan.roll_ups is None:
         return
     for caveat in scan.roll_ups.caveats:
@@ -83,7 +83,7 @@ def _rolls_stddev(plan: Plan) -> bool:
 
 
 def _about_readings(
-    plan: Plan, scan: Scan, start_ns: int = TIME_MIN, *, computes: bool = False
+    plan: Plan, scan: Scan, start_ns: int = TIME_MIN, *, computes: bool = False, has_losses: bool = True
 ) -> Iterator[str]:
     """Yield a warning for the plan and each subquery that computes over dropped readings without roll-ups.
 
@@ -99,6 +99,9 @@ def _about_readings(
     reading = [call for call in plan.all_calls() if isinstance(call.arguments[0], Name)]
     if scan.roll_ups and all(uses_roll_ups(plan, call) for call in reading):
         dropped_before = np.where(scan.roll_ups.is_read[own], TIME_MIN, dropped_before)
+    are_ends = all(call.name in ("first", "last") or uses_roll_ups(plan, call) for call in reading)
+    if scan.roll_ups and are_ends and not has_losses:
+        dropped_before = np.where(scan.roll_ups.is_counted[own], TIME_MIN, dropped_before)
     if scan.roll_ups and scan.roll_ups.whole_spans:
         spans = map(scan.roll_ups.whole_spans.get, range(own.start, own.stop))
         last = plan.statement.end_ns - 1

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 
 import numpy as np
 
 from appliance.influxql.engine.fetch import Lost
 from appliance.influxql.engine.points import Points, begins_run
-from appliance.influxql.engine.values import Mask, Values
+from appliance.influxql.engine.values import Integers, Mask, Values
 from appliance.influxql.engine.windows import Windows
 from appliance.influxql.lexer import UnfitStatement
 
@@ -36,11 +37,11 @@ class Losses:
             return points
         if function == "integral" and self._windows:
             self._add_following(points)
+        if function in ("first", "last"):
+            self._narrow_to_end(points, is_last=function == "last")
         is_lost = self._touch(points)
         for lost, own in self._of_groups(points):
-            if function == "last":
-                is_lost[own] &= points.times[own] < lost.ends[-1]
-            elif function == "min":
+            if function == "min":
                 is_lost[own] &= points.values.numbers[own] > lost.least
             elif function == "max":
                 is_lost[own] &= points.values.numbers[own] < lost.greatest
@@ -67,6 +68,12 @@ class Losses:
         is_kept = values.is_known | ~self._touch(points)
         return filled[is_kept].spread(np.flatnonzero(is_kept), len(points))
 
+    def _narrow_to_end(self, points: Points, *, is_last: bool) -> None:
+        """Keep only the windows in which a lost reading could take the place of the first or last point."""
+        for lost, own in self._of_groups(points):
+            lost.narrow_to_end(partial(_first_from, np.sort(points.times[own])), is_last=is_last)
+        self.by_group = {group: lost for group, lost in self.by_group.items() if lost}
+
     def _add_following(self, points: Points) -> None:
         """Add each window whose previous reading may be lost, for a function that draws a line from that reading."""
         labels = self._windows.starts_of(points.times)
@@ -89,3 +96,7 @@ class Losses:
         for begin, end in zip(begins, [*begins[1:], len(points)], strict=False):
             if lost := self.by_group.get(points.groups.item(begin)):
                 yield lost, slice(begin, end)
+
+
+def _first_from(times: Integers, time: int) -> Integers:
+    return times[times.searchsorted(time) :][:1]

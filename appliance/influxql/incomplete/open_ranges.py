@@ -14,7 +14,6 @@ from appliance.influxql.engine.points import Points
 from appliance.influxql.evaluation import Span, Workspace
 from appliance.influxql.execution import Execution
 from appliance.influxql.planning import Plan
-from appliance.influxql.stored import Groups
 from appliance.node.budget import OverBudget
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 
@@ -25,8 +24,8 @@ look back beyond the range."""
 _ADVICE: Final = "add a lower bound on time (in Grafana: $timeFilter)"
 
 
-def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
-    """Execute a plan, and return its rows and their groups. Raises StatementError, NotApplied."""
+def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Execution]:
+    """Execute a plan, and return its rows and the execution that gave them. Raises StatementError, NotApplied."""
     statement = plan.statement
     is_open = statement.start_ns == TIME_MIN and bool(statement.window_ns)
     shares = list(SHARES if is_open and _may_be_cut(plan) else ())
@@ -45,7 +44,7 @@ def rows_that_fit(plan: Plan, workspace: Workspace) -> tuple[Points, Groups]:
         else:
             if span is not None and not _has_all_rows(plan, points):
                 raise costs.AnswerTooLarge(f"the statement has too many windows: {_ADVICE}")
-            return points, execution.groups
+            return points, execution
 
 
 def _may_be_cut(plan: Plan) -> bool:

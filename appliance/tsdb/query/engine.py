@@ -326,6 +326,7 @@ class _Batch:
         self._texts = TextReader(query.reader)
         self._sources_of = query.sources_of
         self._reports: dict[int, Report] = {}
+        self._answered_together: list[int] = []
 
     def chunks(self) -> Iterator[QueryChunk]:
         spec = self._spec
@@ -348,6 +349,9 @@ class _Batch:
         spec, chosen = self._spec, self._chosen
         # Series that were read together have no report yet. Their only possible caveat is a drop.
         dropped = set(np.flatnonzero(chosen.dropped_before > spec.first).tolist())
+        if spec.aggregations == (Aggregation.LAST,) and not spec.has_steps:
+            answered = np.array(self._answered_together, np.intp)
+            dropped -= set(answered[chosen.end_with_kept(answered, spec.last)].tolist())
         for position in dropped - self._reports.keys():
             report = self._reports[position] = Report(Caveats(spec.first, spec.last, spec.caveats_max))
             report.caveats.add_span(Reason.DROPPED, TIME_MIN, int(chosen.dropped_before[position]))
@@ -434,6 +438,7 @@ class _Batch:
                     found |= {position: self._chosen.view(position) for position in part.series.tolist()}
                 else:
                     found |= results
+                    self._answered_together += results
             for position in sorted(found):
                 result = found.pop(position)
                 yield (

@@ -70,6 +70,8 @@ REVERSED_WINDOWS_MAX: Final = 65_536
 _TOTALS: Final = (Aggregation.SUM, Aggregation.COUNT)
 """No chart draws these. They take no estimate, because an imported roll-up may have no counts."""
 
+_ENDS: Final = (Aggregation.FIRST, Aggregation.LAST)
+
 Results = Iterator[Result]
 Group = tuple[Aggregation, ...]
 
@@ -127,7 +129,7 @@ class SeriesQuery:
         """
         spec = self.spec
         self._report_history()
-        lost = self._lost_to_readings()
+        lost = self._lost_to_readings
         if spec.caveats_max and any(lost.values()) and not self._history.parts:
             for span in self._exact.filled:
                 self.report.caveats.add_span(Reason.DROPPED, span.start, span.stop)
@@ -136,6 +138,7 @@ class SeriesQuery:
             return streams[0]
         return _side_by_side([_until(spec.limit, stream) for stream in streams] if spec.limit else streams)
 
+    @cached_property
     def _lost_to_readings(self) -> dict[Aggregation, Lost]:
         """Find what the aggregations lack that roll-ups cannot give. Raises InvalidArgument for a single total."""
         spec = self.spec
@@ -148,10 +151,10 @@ class SeriesQuery:
                 lost = rolled.lost_with_previous(
                     spec.first, spec.last, reach_ns=int(kind is Aggregation.RATE)
                 )
+            elif kind in _ENDS:
+                lost = rolled.lost_to_end(spec.first, spec.last, is_last=kind is Aggregation.LAST)
             else:
-                lost = (rolled.lost_to_last if kind is Aggregation.LAST else rolled.lost)(
-                    spec.first, spec.last
-                )
+                lost = rolled.lost(spec.first, spec.last)
             # A resting series must not keep the others from an answer. So a last value stays empty, and so does a total
             # for which no later start would help.
             if lost and not spec.has_steps and kind is not Aggregation.LAST and lost.works_from > spec.first:
@@ -239,10 +242,25 @@ class SeriesQuery:
         first, last = max(first, self.spec.first), min(last, self.spec.last)
         return [self._in_order(partial(read, group), first, last) for group in groups]
 
-    @property
+    @cached_property
     def _all_go_on(self) -> bool:
-        """Whether all aggregations go on with roll-ups."""
-        return {*self.spec.from_history, *self._from_windows}.issuperset(self.spec.aggregations)
+        """Whether all aggregations go on with roll-ups, or need no dropped reading."""
+        rolled = {*self.spec.from_history, *self._from_windows}
+        return all(kind in rolled or self._is_whole_end(kind) for kind in self.spec.aggregations)
+
+    def _is_whole_end(self, kind: Aggregation) -> bool:
+        """Return whether an aggregation is a first or last value that no dropped reading could be, in any window."""
+        spec, dropped_before = self.spec, self.readings.view.dropped_before
+        if kind not in _ENDS or self._lost_to_readings.get(kind):
+            return False
+        if dropped_before <= spec.first:
+            return True
+        if kind is Aggregation.FIRST:
+            return False
+        kept = self.readings.first_from(dropped_before, 1, without_nan).times
+        if not len(kept) or kept.item() > spec.last:
+            return False
+        return not spec.has_steps or self.grid.begin_of(kept.item()) <= spec.first
 
     def _raw(self, first: int, last: int) -> Iterator[Columns]:
         readings = self.readings
@@ -320,7 +338,7 @@ class SeriesQuery:
             return
         elif self.spec.from_history or self._is_held:
             history.add_missing(report.caveats)
-        elif self.spec.aggregations:
+        elif not self._all_go_on:
             report.caveats.add_span(Reason.DROPPED, TIME_MIN, self.readings.view.dropped_before)
         if not self._all_go_on:
             for part in history.parts:

@@ -31,6 +31,7 @@ from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse
 from appliance.times.iso import BareNumber, read_time
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.query.caveats import Reason
+from appliance.tsdb.query.engine import TOGETHER_SERIES_MIN
 from appliance.tsdb.query.rolled import reading, scanning
 from appliance.tsdb.query.spec import HELD_AGGREGATIONS, ROLLED_STATISTICS, Aggregation, QuerySpec
 from appliance.tsdb.query.windows import WindowGrid
@@ -304,6 +305,111 @@ async def test_every_aggregate_of_every_reader_is_equal_empty_or_refused(node, s
             assert values == pytest.approx(expected[key], rel=1e-9, abs=1e-6), (statement, key)
         assert cells.keys() == expected.keys() or "time(" in statement, statement
         assert cells or not expected, statement
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_first_and_last_stay_unless_a_lost_reading_could_be_them(node, seed: int) -> None:
+    """Retention drops the oldest readings of one series, and both have gaps that imported windows fill."""
+    rng = random.Random(seed)
+    hours = range(BEGIN, END, HOUR_NS)
+    dropped_before = rng.choice(hours[3:12]) + 30 * MINUTE_NS
+    stored, kept, lost = {}, {}, {}
+    for sensor in "ab":
+        times = [hour + n * SECOND_NS for hour in hours for n in rng.sample(range(1, 3_600), 3)]
+        stored[sensor] = {time: rng.random() for time in sorted(times)}
+        gaps = {hour + n * HOUR_NS for hour in rng.sample(hours[14:-4], 4) for n in range(rng.randint(1, 3))}
+        kept[sensor] = {
+            time: value for time, value in stored[sensor].items() if time - time % HOUR_NS not in gaps
+        }
+        await node.store(sensor, "m", kept[sensor])
+        lost[sensor] = [(hour, hour + HOUR_NS) for hour in gaps]
+    await roll_up(node, "a", replace(POLICY, roll_ups=POLICY.roll_ups[1:]))
+    for sensor in "ab":
+        for statistic, value in (("count", 3), ("mean", 0.5), ("min", 0.0), ("max", 1.0)):
+            await node.store(
+                sensor, f"m@1h.{statistic}", {hour: value for hour, _ in lost[sensor]}, is_import=True
+            )
+    await drop(node, "a", "m", dropped_before)
+    dropped = [time for time in kept["a"] if time < dropped_before]
+    kept["a"] = {time: value for time, value in kept["a"].items() if time >= dropped_before}
+    lost["a"].append((BEGIN, min(dropped[-1] - dropped[-1] % HOUR_NS + HOUR_NS, dropped_before)))
+
+    def expected(
+        sensors: str, name: str, start: int, end: int, step_ns: int
+    ) -> tuple[dict[int, float], bool]:
+        """Return the true value of each window in which no lost reading can be it, and whether all are such."""
+        values, is_whole = {}, True
+        for label in range(start - start % step_ns, end, step_ns) if step_ns else [0]:
+            low, high = (max(label, start), min(label + step_ns, end)) if step_ns else (start, end)
+            pick = min if name == "first" else max
+            candidates = [(time, own) for own in sensors for time in kept[own] if low <= time < high]
+            for since, until in (span for own in sensors for span in lost[own]):
+                if since < high and low < until:
+                    candidates += [(max(since, low), ""), (min(until, high) - 1, "")]
+            time, sensor = pick(candidates)
+            if sensor:
+                assert time == pick(time for own in sensors for time in stored[own] if low <= time < high)
+                values[label] = stored[sensor][time]
+            is_whole &= bool(sensor)
+        return values, is_whole
+
+    for _ in range(40):
+        start, end = sorted(rng.sample(hours, 2))
+        name, step_ns = rng.choice(["first", "last"]), rng.choice([0, 0, 2, 5, 24]) * HOUR_NS
+        sensor = rng.choice("ab")
+        values, is_whole = expected(sensor, name, start, end, step_ns)
+        kind = Aggregation[name.upper()]
+        kinds = rng.choice([(kind,), (kind, Aggregation.COUNT)])
+        spec = replace(ALL, sensor=sensor, aggregations=kinds, start=start, end=end, step_ns=step_ns)
+        found, caveats = ask_or_be_refused(node, replace(spec, descending=rng.random() < 0.3)) or ({}, True)
+        assert {time: value for (_, own, time), value in found.items() if own is kind} == values, spec
+        assert is_whole == (not caveats), spec
+
+        sensors = rng.choice(["a", "b", "ab"])
+        values, is_whole = expected(sensors, name, start, end, step_ns)
+        where = f"WHERE sensor =~ /[{sensors}]/ AND time >= {start} AND time < {end}"
+        source = rng.choice(["m", "m", f"(SELECT value FROM m {where} GROUP BY *)"])
+        statement = f"SELECT {name}(value) FROM {source} {where}" + (
+            f" GROUP BY time({step_ns}ns)" if step_ns else ""
+        )
+        cells = await cells_by_time(node, statement)
+        assert [value for (value,) in (cells or {}).values()] == list(values.values()), statement
+        if cells and source == "m":
+            assert is_whole == (not (await select(node, statement))[1]), statement
+
+
+async def test_a_last_value_has_no_caveat_without_roll_ups_either(node) -> None:
+    await store_hours(node)
+    await drop(node, "a", "m", BEGIN + 30 * HOUR_NS)
+    assert total(node, Aggregation.LAST) == ([1], [])
+    assert total(node, Aggregation.LAST, start=BEGIN + DAY_NS, step_ns=DAY_NS) == ([1], [])
+    assert total(node, Aggregation.LAST, step_ns=DAY_NS) == ([1], [(Reason.DROPPED, 30)])
+    assert total(node, Aggregation.LAST, end=BEGIN + DAY_NS) == ([], [(Reason.DROPPED, 24)])
+    assert total(node, Aggregation.FIRST) == ([36], [(Reason.DROPPED, 30)])
+
+
+async def test_the_last_values_of_many_series_have_a_caveat_only_where_one_is_missing(node) -> None:
+    for number in range(TOGETHER_SERIES_MIN):
+        await node.store(f"s{number}", "m", {BEGIN: 1.0, END: 2.0 if number else math.nan})
+        await drop(node, f"s{number}", "m", END)
+    values, caveats = ask(node, replace(ALL, aggregations=(Aggregation.LAST,)))
+    assert list(values.values()) == [2] * (TOGETHER_SERIES_MIN - 1)
+    assert [sensor for sensor, *_ in caveats] == ["s0"]
+
+
+async def test_imported_windows_without_counts_may_hold_the_first_or_last(node) -> None:
+    await node.store("a", "m", {BEGIN: 1.0, END - 1: 2.0})
+    await node.store("a", "m@1h.max", {BEGIN + DAY_NS: 9.0}, is_import=True)
+    assert total(node, Aggregation.FIRST) == ([1], [])
+    assert total(node, Aggregation.LAST, end=END - HOUR_NS) == ([], [(Reason.DROPPED, 25)])
+    assert await cells_by_time(node, f"SELECT first(value) FROM m WHERE time > {BEGIN}") is None
+
+
+async def test_the_last_of_a_limited_subquery_needs_the_readings_before_it(node) -> None:
+    await store_hours(node)
+    await roll_up(node, "a")
+    await drop(node, "a", "m", BEGIN + DAY_NS)
+    assert await cells_by_time(node, "SELECT last(value) FROM (SELECT value FROM m LIMIT 3)") is None
 
 
 async def test_answers_that_need_no_dropped_reading_stay(node) -> None:

@@ -44,6 +44,9 @@ class Coverage:
         self.filled: list[range] = []
         """The gaps in and near the span that brought windows fill."""
 
+        self.uncounted: list[range] = []
+        """Those of `filled` that are also `missing`, because their windows have no counts."""
+
         for link in reversed(list(sources.corrections.links(sources.names))):
             wholes = whole_parts(link, sources, readings)[:WIDTHS_MAX]
             self._add(link, sources, wholes, as_chart=as_chart)
@@ -96,7 +99,11 @@ class Coverage:
         self.missing += _within(gaps, TIME_MIN, dropped_before)
         for whole in wholes:
             if whole not in preferred:
-                self.missing += filled_spans(whole, preferred, readings, compared, ())
+                spans = filled_spans(whole, preferred, readings, compared, ())
+                self.missing += spans
+                uncounted = _within(spans, dropped_before, TIME_MAX)
+                self.uncounted += uncounted
+                self.filled += uncounted
 
     def _cuts(self, whole: Part, dropped: range) -> tuple[bool, int]:
         """Return whether the query's windows cut those of a roll-up in a span, and how many ends of its range do."""

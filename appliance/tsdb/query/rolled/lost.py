@@ -7,6 +7,7 @@ a time.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 import numpy as np
 
@@ -25,6 +26,12 @@ class Lost:
         self.starts: Times = np.empty(0, np.int64)
         self.ends: Times = np.empty(0, np.int64)
         """With `starts`, ascending spans [start, end) without overlap. Each begins with a window of the grid."""
+
+        self.earliests: Times = np.empty(0, np.int64)
+        """For each span, the earliest time in its first window at which a reading may be lost."""
+
+        self.doubted_until = TIME_MIN
+        """The time before which kept rows may be wrong too, because a subquery has computed or counted them."""
 
         self.least: float = math.inf
         self.greatest: float = -math.inf
@@ -46,21 +53,50 @@ class Lost:
         if not len(starts):
             return
         self.least, self.greatest = min(self.least, least), max(self.greatest, greatest)
+        earliests = np.append(self.earliests, starts)
         if self._grid.has_steps:
             numbering = Numbering(self._grid, int(starts.min()), int(starts.max()))
             starts = numbering.starts(numbering.numbers(starts))
         starts, ends = np.append(self.starts, starts), np.append(self.ends, ends)
-        order = starts.argsort(kind="stable")
-        starts, ends = starts[order], np.maximum.accumulate(ends[order])
-        is_apart = (starts[1:] > ends[:-1]) & self._grid.has_steps
-        self.starts, self.ends = starts[np.append(True, is_apart)], ends[np.append(is_apart, True)]
+        order = earliests.argsort(kind="stable")
+        starts, earliests, ends = starts[order], earliests[order], np.maximum.accumulate(ends[order])
+        is_apart = (starts[1:] >= ends[:-1]) & (earliests[1:] > ends[:-1]) & self._grid.has_steps
+        is_first = np.append(True, is_apart)
+        self.starts, self.earliests = starts[is_first], earliests[is_first]
+        self.ends = ends[np.append(is_apart, True)]
 
     def absorb(self, other: Lost) -> None:
         """Add all that another series, or a subquery, lacks."""
-        self.add(other.starts, other.ends, other.least, other.greatest)
+        self.add(other.earliests, other.ends, other.least, other.greatest)
+        self.doubted_until = max(self.doubted_until, other.doubted_until)
         self.works_from = max(self.works_from, other.works_from)
         self.whole_from = min(self.whole_from, other.whole_from)
         self.whole_until = max(self.whole_until, other.whole_until)
+
+    def narrow_to_end(self, kept_from: Callable[[int], Times], *, is_last: bool) -> None:
+        """Keep only the windows in which a lost reading could be the first, or with `is_last` the last.
+
+        kept_from: returns the time of the first kept reading in the range at or after a time, or nothing.
+        """
+        grid = self._grid
+        starts, earliests, ends = self.starts.copy(), self.earliests.copy(), self.ends.copy()
+        # A span covers its inner windows wholly, so a kept reading can lie beyond it only in the first or the last.
+        edges = self.ends if is_last else self.starts
+        if not (is_last or grid.has_steps):
+            edges = np.full(len(edges), TIME_MIN)
+        at = 0
+        while at < len(edges) and len(found := kept_from(max(edges.item(at), self.doubted_until))):
+            kept = found.item()
+            at = int(edges.searchsorted(kept, "right")) - 1
+            begin = grid.begin_of(kept) if grid.has_steps else TIME_MIN
+            if is_last:
+                ends[at] = min(ends.item(at), max(begin, TIME_MIN))
+            elif kept < earliests[at]:
+                end = begin + grid.width_at(kept) if grid.has_steps else TIME_MAX
+                starts[at] = earliests[at] = min(end, TIME_MAX)
+            at += 1
+        is_left = earliests < ends
+        self.starts, self.earliests, self.ends = starts[is_left], earliests[is_left], ends[is_left]
 
     def touches(self, labels: Times) -> Mask:
         """Return which of the windows with these starts lack readings."""

@@ -153,14 +153,19 @@ class RolledRead:
         """Return whether windows count all readings that were dropped in first <= time <= last, so `lost` has all."""
         return not any(span.start <= last and first < span.stop for span in self._coverage.missing)
 
-    def lost_to_last(self, first: int, last: int) -> Lost:
-        """Do as `lost` for a last value, which lacks nothing in a window that ends with kept readings."""
-        if not self._parts:
+    def lost_to_end(self, first: int, last: int, *, is_last: bool) -> Lost:
+        """Do as `lost` for the first or the last value of each window."""
+
+        def kept_from(time: int) -> Times:
+            times = self._readings.first_from(max(time, first), 1, without_nan).times
+            return times[times <= last]
+
+        # Fast path for the newest value, which need not read years of windows.
+        if is_last and self._parts and not self._grid.has_steps and len(kept_from(self._end)):
             return Lost(self._grid)
-        kept = self._readings.first_from(max(self._end, first), 1, without_nan).times
-        if len(kept) and kept.item() <= last:
-            last = (self._grid.begin_of(kept.item()) if self._grid.has_steps else first) - 1
-        return self.lost(first, last)
+        lost = self.lost(first, last)
+        lost.narrow_to_end(kept_from, is_last=is_last)
+        return lost
 
     def lost_with_previous(self, first: int, last: int, *, reach_ns: int) -> Lost:
         """Do as `lost` for an aggregate that also needs the last reading before each window.
@@ -186,7 +191,8 @@ class RolledRead:
     @property
     def _end(self) -> int:
         """The end of the time for which roll-ups stand in."""
-        return min(max(part.end for part in self._parts), TIME_MAX)
+        ends = [*(part.end for part in self._parts), *(span.stop for span in self._coverage.uncounted)]
+        return min(max(ends), TIME_MAX)
 
     def _lost(self, first: int, last: int, grid: WindowGrid) -> Lost:
         lost = Lost(grid)
@@ -198,6 +204,9 @@ class RolledRead:
                 begins, ends = counted.times, part.window_ends(counted.times)
                 is_gone = self._remains(part, (), begins, ends, request).counts < counted.values
                 lost.add(np.maximum(begins[is_gone], low), np.minimum(ends[is_gone] - 1, high) + 1)
+        if uncounted := self._coverage.uncounted:
+            starts, ends = np.array([(span.start, span.stop) for span in uncounted]).T
+            lost.add(np.maximum(starts, first), np.minimum(ends - 1, last) + 1)
         if lost:
             lost.works_from = self._end
         return lost

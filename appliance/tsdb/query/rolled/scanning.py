@@ -75,6 +75,9 @@ class ScanRollUps:
         self.whole_spans: dict[int, Span | None] = {}
         """By position, a span in which a series has every reading that its windows count. None if it lacked some."""
 
+        self.is_counted = np.zeros(len(chosen), np.bool_)
+        """Whether `lost` has found all that each series lacks, because windows count all its dropped readings."""
+
         self.lost_before = np.full(len(chosen), TIME_MIN)
         """For each series, the end of the last gap that brought windows fill, and that a function of readings met."""
 
@@ -164,7 +167,8 @@ class ScanRollUps:
         if lost and rolled.filled:
             self.lost_before[position] = max(self.lost_before[position], lost.works_from)
         may_have_all = readings.view.first_time < readings.view.dropped_before
-        is_whole = may_have_all and not lost and rolled.is_counted(first, span.last)
+        self.is_counted[position] = rolled.is_counted(first, span.last)
+        is_whole = may_have_all and not lost and self.is_counted[position]
         self.whole_spans[position] = self.whole_spans.get(position, span) if is_whole else None
         return lost
 
