@@ -112,8 +112,8 @@ def _about_readings(
         dropped_before = np.where(is_all_dropped, dropped_before, TIME_MIN)
     if (computes or plan.calls) and (count := np.count_nonzero(dropped_before > start_ns)):
         yield (
-            f"the result is incomplete: readings before {format_time(int(dropped_before.max()))} were dropped from "
-            f"{count} series, such as one of {plan.series[dropped_before.argmax()].measurement}; "
+            f"the result is incomplete: some readings before {format_time(int(dropped_before.max()))} are gone "
+            f"from {count} series, such as one of {plan.series[dropped_before.argmax()].measurement}; "
             "select roll-ups for that time, if there are some"
         )
     for subquery in plan.subqueries:

@@ -12,6 +12,7 @@ from appliance.influxql.engine.points import Points, begins_run
 from appliance.influxql.engine.values import Integers, Mask, Values
 from appliance.influxql.engine.windows import Windows
 from appliance.influxql.lexer import UnfitStatement
+from appliance.times.nanoseconds import TIME_MIN
 
 
 class Losses:
@@ -59,7 +60,7 @@ class Losses:
         for lost in self.by_group.values():
             of_all.absorb(lost)
         if of_all:
-            raise UnfitStatement(of_all.refusal(function))
+            raise UnfitStatement(of_all.refusal(function) + _advice_for_panels(of_all))
 
     def unfilled(self, points: Points, values: Values, filled: Values) -> Values:
         """Return the `filled` values of some points. A lost window keeps its gap, or `count` would call it 0."""
@@ -96,6 +97,16 @@ class Losses:
         for begin, end in zip(begins, [*begins[1:], len(points)], strict=False):
             if lost := self.by_group.get(points.groups.item(begin)):
                 yield lost, slice(begin, end)
+
+
+def _advice_for_panels(lost: Lost) -> str:
+    """Return what helps a range that moves with the clock, and so cannot use the times of a refusal."""
+    if lost.works_from > TIME_MIN:
+        return ""
+    if lost.whole_until > TIME_MIN:
+        # Grafana rounds an end to the last millisecond of its hour, which still cuts the window.
+        return "; in a rolling panel, use GROUP BY time"
+    return "; in a rolling panel, round the start to the roll-up's windows, as in now-30d/h, or use GROUP BY time"
 
 
 def _first_from(times: Integers, time: int) -> Integers:

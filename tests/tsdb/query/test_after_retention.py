@@ -308,7 +308,7 @@ async def test_every_aggregate_of_every_reader_is_equal_empty_or_refused(node, s
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_first_and_last_stay_unless_a_lost_reading_could_be_them(node, seed: int) -> None:
+async def test_first_and_last_stay_unless_a_lost_reading_could_be_them(node: MemoryNode, seed: int) -> None:
     """Retention drops the oldest readings of one series, and both have gaps that imported windows fill."""
     rng = random.Random(seed)
     hours = range(BEGIN, END, HOUR_NS)
@@ -378,7 +378,7 @@ async def test_first_and_last_stay_unless_a_lost_reading_could_be_them(node, see
             assert is_whole == (not (await select(node, statement))[1]), statement
 
 
-async def test_a_last_value_has_no_caveat_without_roll_ups_either(node) -> None:
+async def test_a_last_value_has_no_caveat_without_roll_ups_either(node: MemoryNode) -> None:
     await store_hours(node)
     await drop(node, "a", "m", BEGIN + 30 * HOUR_NS)
     assert total(node, Aggregation.LAST) == ([1], [])
@@ -388,7 +388,9 @@ async def test_a_last_value_has_no_caveat_without_roll_ups_either(node) -> None:
     assert total(node, Aggregation.FIRST) == ([36], [(Reason.DROPPED, 30)])
 
 
-async def test_the_last_values_of_many_series_have_a_caveat_only_where_one_is_missing(node) -> None:
+async def test_the_last_values_of_many_series_have_a_caveat_only_where_one_is_missing(
+    node: MemoryNode,
+) -> None:
     for number in range(TOGETHER_SERIES_MIN):
         await node.store(f"s{number}", "m", {BEGIN: 1.0, END: 2.0 if number else math.nan})
         await drop(node, f"s{number}", "m", END)
@@ -397,7 +399,7 @@ async def test_the_last_values_of_many_series_have_a_caveat_only_where_one_is_mi
     assert [sensor for sensor, *_ in caveats] == ["s0"]
 
 
-async def test_imported_windows_without_counts_may_hold_the_first_or_last(node) -> None:
+async def test_imported_windows_without_counts_may_hold_the_first_or_last(node: MemoryNode) -> None:
     await node.store("a", "m", {BEGIN: 1.0, END - 1: 2.0})
     await node.store("a", "m@1h.max", {BEGIN + DAY_NS: 9.0}, is_import=True)
     assert total(node, Aggregation.FIRST) == ([1], [])
@@ -405,11 +407,30 @@ async def test_imported_windows_without_counts_may_hold_the_first_or_last(node) 
     assert await cells_by_time(node, f"SELECT first(value) FROM m WHERE time > {BEGIN}") is None
 
 
-async def test_the_last_of_a_limited_subquery_needs_the_readings_before_it(node) -> None:
+async def test_the_last_of_a_limited_subquery_needs_the_readings_before_it(node: MemoryNode) -> None:
     await store_hours(node)
     await roll_up(node, "a")
     await drop(node, "a", "m", BEGIN + DAY_NS)
     assert await cells_by_time(node, "SELECT last(value) FROM (SELECT value FROM m LIMIT 3)") is None
+
+
+async def test_the_advice_for_a_rolling_panel_works(node: MemoryNode) -> None:
+    await store_hours(node)
+    await roll_up(node, "a", replace(POLICY, roll_ups=POLICY.roll_ups[1:]))
+    await drop(node, "a", "m", BEGIN + DAY_NS)
+    # This is how Grafana writes its range.
+    panel = "SELECT mean(value) FROM m WHERE time >= {}ms and time <= now()"
+    rolling, rounded = (panel.format((BEGIN + n * MINUTE_NS) // 10**6) for n in (70, 60))
+    refusal = (await Server(node).ask(rolling)).json()["error"]
+    assert "now-30d/h" in refusal
+    assert "GROUP BY time" in refusal
+    assert await select(node, rounded) == ([(BEGIN + HOUR_NS) // SECOND_NS, 47.5], [])
+    assert (await select(node, f"{rolling} GROUP BY time(1d) fill(none)"))[0][1::2] == [71.5, 24.5]
+    ended = rounded.replace("now()", f"{(BEGIN + 5 * HOUR_NS) // 10**6 - 1}ms")
+    assert (await Server(node).ask(ended)).json()["error"].endswith("panel, use GROUP BY time")
+    assert (await select(node, f"{ended} GROUP BY time(1d)"))[0][1] == 90.5
+    # Neither helps a function that roll-ups cannot give.
+    assert "panel" not in (await Server(node).ask(rolling.replace("mean", "median"))).json()["error"]
 
 
 async def test_answers_that_need_no_dropped_reading_stay(node) -> None:
