@@ -103,10 +103,7 @@ def _advice_for_panels(lost: Lost) -> str:
     """Return what helps a range that moves with the clock, and so cannot use the times of a refusal."""
     if lost.works_from > TIME_MIN:
         return ""
-    if lost.whole_until > TIME_MIN:
-        # Grafana rounds an end to the last millisecond of its hour, which still cuts the window.
-        return "; in a rolling panel, use GROUP BY time"
-    return "; in a rolling panel, round the start to the roll-up's windows, as in now-30d/h, or use GROUP BY time"
+    return "; in a rolling panel, round the range to the roll-up's windows, as in now-30d/h, or use GROUP BY time"
 
 
 def _first_from(times: Integers, time: int) -> Integers:

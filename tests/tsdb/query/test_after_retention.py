@@ -427,7 +427,7 @@ async def test_the_advice_for_a_rolling_panel_works(node: MemoryNode) -> None:
     assert await select(node, rounded) == ([(BEGIN + HOUR_NS) // SECOND_NS, 47.5], [])
     assert (await select(node, f"{rolling} GROUP BY time(1d) fill(none)"))[0][1::2] == [71.5, 24.5]
     ended = rounded.replace("now()", f"{(BEGIN + 5 * HOUR_NS) // 10**6 - 1}ms")
-    assert (await Server(node).ask(ended)).json()["error"].endswith("panel, use GROUP BY time")
+    assert await select(node, ended) == ([(BEGIN + HOUR_NS) // SECOND_NS, 90.5], [])
     assert (await select(node, f"{ended} GROUP BY time(1d)"))[0][1] == 90.5
     # Neither helps a function that roll-ups cannot give.
     assert "panel" not in (await Server(node).ask(rolling.replace("mean", "median"))).json()["error"]

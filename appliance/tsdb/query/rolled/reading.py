@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from appliance.model import FLOAT_TYPE
 from appliance.names.roll_ups import STDDEV_FIGURE
-from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, Values, find, value_dtype, without_nan
 from appliance.tsdb.format.summaries import Integers, Mask, Summaries
@@ -255,7 +255,11 @@ class RolledRead:
         has_lost = remains.counts < counts
         if request.yields_to_finer:
             has_lost &= (remains.counts == 0) | (ends <= part.end)
-        is_cut = _are_cut(begins, ends, request.grid) | (begins < span.start) | (ends - 1 > span.stop - 1)
+        reaches_beyond = ends - 1 > span.stop - 1
+        if span.stop - 1 == self._span.last:
+            # Grafana's times have milliseconds, so it ends a whole month at 23:59:59.999.
+            reaches_beyond &= ends - MILLISECOND_NS != self._span.last
+        is_cut = _are_cut(begins, ends, request.grid) | (begins < span.start) | reaches_beyond
         is_shared = (begins < part.link.start) | (ends - 1 > part.link.end - 1)
         times = begins
         is_lost = np.zeros(len(begins), np.bool_)
