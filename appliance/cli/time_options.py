@@ -83,6 +83,11 @@ def is_machine_in_utc() -> bool:
     return not (time.timezone or time.altzone)
 
 
+def has_own_zone() -> bool:
+    """Return whether anybody has set this machine's zone. The container image has none, and so shows UTC."""
+    return bool(os.environ.get("TZ")) or LOCAL_TIME.exists()
+
+
 def own_zone_name() -> str:
     """Return this machine's IANA time zone from TZ or /etc/localtime, or "" if it has no name."""
     if is_machine_in_utc():
