@@ -255,7 +255,7 @@ class Process:
         )
         self.alarm_jobs = AlarmJobs(self.core, machine.phone.sender(self) if machine.phone else NoSender())
         self.core.events.listeners.append(self._on_event)
-        self.core.applied_listeners.append(lambda applied: self.watcher.applied(self, _singly(applied)))
+        self.core.applied_listeners.append(lambda applied: self.watcher.applied(self, singly(applied)))
         self.watcher.started(self)
         self.wake()
         # The check runs jobs out of turn, which could hide a fault. So half of the processes go without it.
@@ -471,7 +471,7 @@ class Active:
 active = Active()
 
 
-def _singly(applied: Applied) -> Applied:
+def singly(applied: Applied) -> Applied:
     """Return an entry whose command and results have one item for each gathered write, as the checkers expect.
 
     `operations` stays as it is in the log.

@@ -6,13 +6,26 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from appliance import features
 from appliance.model import NO_OP, REGULAR, ValueType
-from appliance.state.operations import encode_columns, encode_command, expire_keys, put_key, write_readings
+from appliance.state.operations import (
+    encode_columns,
+    encode_command,
+    expire_keys,
+    put_key,
+    raise_feature_level,
+    write_readings,
+)
+from appliance.state.write_operations import gather
 from appliance.storage.batch import Append
 from appliance.storage.lmdb_journal import LmdbJournal
+from appliance.tsdb.encoding.batch import ref_id
+from appliance.tsdb.encoding.kinds import INTEGER_KIND
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.failure import CheckFailed
+from tests.state.single_numbers import one_number
 from tests.system.cluster.recorder import APPLIED, NOT_APPLIED, Done, LocalRead, Read, Recorder, Watched
 from tests.system.cluster.verdict import (
     Command,
@@ -69,6 +82,17 @@ def honest() -> Recorder:
 
 def told(recorder: Recorder) -> Told:
     return tell(LOG, recorder, 5)
+
+
+def test_gathered_writes_count_as_applied() -> None:
+    writes = [
+        replace(one_number(ref_id(1, INTEGER_KIND), number, number), producer="p", sequence=number)
+        for number in (2, 3)
+    ]
+    log = {2: entry(raise_feature_level(features.V0_9)), 3: entry(readings(1, 1)), 4: entry(gather(writes))}
+    recorder = Recorder()
+    recorder.sequences.update({("p", number): number for number in (1, 2, 3)})
+    assert tell(log, recorder, 4).reference.applied_at == {1: 3, 2: 4, 3: 4}
 
 
 def test_an_honest_history_passes() -> None:

@@ -27,6 +27,7 @@ from tests.simulation.checkers.reference import Reference
 from tests.simulation.checkers.registers import check_registers
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.history import Attempted, History, RegisterRead, RegisterWrite
+from tests.simulation.node import singly
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.system.cluster.recorder import APPLIED, NOT_APPLIED, Done, LocalRead, Read, Recorder, Watched
 
@@ -140,7 +141,7 @@ def tell(entries: Mapping[int, Command], recorder: Recorder, committed_index: in
         term, command = entries[index]
         applied = machine.apply(index, term, command_of(index, command))
         told.terms[term] += 1
-        reference.apply(applied)
+        reference.apply(singly(applied))
         _note_effects(told, applied, machine)
     return told
 
