@@ -29,6 +29,8 @@ class OffSite:
         self._password = ""
         blocks = (code.text for code in code_of(PASSAGE.read()) if code.kind != "span")
         self._script, self._setup, self._first_copy, self._fetch = blocks
+        # An earlier recipe may have switched the NAS off, which pulls its cable.
+        house.mend(NAS)
         server = enter(NAS, sys.executable, "-u", "-m", "http.server", "--directory", house.results, "80")
         self._heartbeats = house.start("heartbeats", server)
 
