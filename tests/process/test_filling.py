@@ -70,7 +70,7 @@ def test_the_owner_is_warned_types_the_advice_and_no_write_is_refused(tmp_path: 
         assert "runs out of space" in cluster.command("status", status=0).stderr
         advice = re.findall(r"`sudo raftberry ([^`]*)`", text)[0]
         assert "--yes" not in advice
-        assert "will be deleted" in cluster.command(*shlex.split(advice)).stderr
+        assert "will be deleted" in cluster.command(*shlex.split(advice), "--yes").stderr
         wait_for("space on all nodes", lambda: max(store_sizes(cluster)) < 32 * MIB)
         wait_for("the warning to end", lambda: not any("out of space" in node.problems() for node in cluster))
         for day in days:

@@ -27,7 +27,8 @@ def expected_readings(path: Path) -> list[tuple[int, float]]:
 
 
 def import_file(node: Node, path: Path) -> None:
-    node.command("import", str(path), "--sensor", path.stem, "--metric", "value")
+    # One file has two values for some times.
+    node.command("import", str(path), "--sensor", path.stem, "--metric", "value", "--yes")
 
 
 def check_all_files(cluster: Cluster, node: str) -> None:
