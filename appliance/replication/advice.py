@@ -41,6 +41,18 @@ def save_advice(
     return f"`{backup}` {backup_on}, and `sudo raftberry import FILE` {import_on}"
 
 
+def diverged_text(name: str, reason: str) -> str:
+    """Return the problem of a diverged node: what was seen, how to save the readings, and how to go on."""
+    return (
+        f"diverged: {reason}. {name} may hold readings that no other node has, so it keeps its data, does not vote, "
+        f"and is not rebuilt. Save them: {save_advice()}. "
+        "If the others have no majority, the import needs `sudo raftberry recover` on "
+        f"one of them. Then `sudo raftberry invite --replace {shell_word(name)}` there (without --replace if it is "
+        "no member there), and here the line that it prints with --discard-data (a plaintext cluster: another, "
+        f"empty data directory; {OR_BY_SECRET})"
+    )
+
+
 def salvage_advice(path: Path) -> str:
     """Return advice to run `backup --salvage` on a damaged data directory."""
     return f"`sudo raftberry backup --data {shell_word(str(path))} --salvage FILE` saves all that can be read"

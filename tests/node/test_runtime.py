@@ -311,6 +311,13 @@ async def test_a_query_that_fails_at_its_start_keeps_no_memory(
     await (await node.query(QuerySpec("", ""))).aclose()
 
 
+async def test_a_diverged_node_promises_no_rebuild_before_it_stands_by(node: MemoryNode) -> None:
+    node.core.diverge("n1 has started from an older disk image")
+    problem = node.status().problems[0]
+    assert problem.text.startswith("diverged: n1 has started")
+    assert "is not rebuilt" in problem.text
+
+
 @pytest.mark.slow
 async def test_watches_and_queries_of_a_node_in_quarantine_are_refused(node: MemoryNode) -> None:
     watch = node.watches.watch(None)
