@@ -39,12 +39,8 @@ TIMER_JITTER: Final = 0.1
 JUDGED_READINGS: Final = 512
 """The fewest readings of a row with long intervals that is judged as a whole. Its ends tell too little of fewer."""
 
-PAUSED_SHARE_MAX: Final = 0.1
-"""The share of a stream's time that its pauses may give to the readings before them. Weights err by no more than that,
-whereas a plain mean errs without bound if the rate changes. Readings at random times reach about half of it."""
-
-MEANS_APART_MAX: Final = 0.02
-"""The share of a row's range up to which its plain and its weighted mean are too near to be worth decoding it."""
+PAUSED_SHARE_MAX: Final = 0.001
+"""The share of a stream's time that its pauses may give to wrong readings. A plain mean errs if the rate changes."""
 
 _SLOW_CLOSING_NS: Final = BURST_INTERVALS * STREAM_NS
 
@@ -79,8 +75,8 @@ class _Windows(NamedTuple):
     leads_ns: Floats
     """The time of quick readings and of the pauses after bursts, less that of slow readings."""
 
-    stalled_ns: Floats
-    """The time of the intervals below STREAM_NS that are far longer than those before them."""
+    longest_ns: Lengths
+    """The longest interval below STREAM_NS."""
 
     paused_ns: Floats
     """The time that weights would get wrong at the longer ones: all of it, or at most STREAM_NS if it has no weight."""
@@ -90,8 +86,10 @@ class _Windows(NamedTuple):
 
     @property
     def are_plain(self) -> Mask:
-        paused_ns = self.paused_ns + np.where(self.counts > 0, self.stalled_ns, 0)
-        are_plain: Mask = (self.leads_ns > 0) & (paused_ns > PAUSED_SHARE_MAX * self.leads_ns)
+        has_pause = (self.paused_ns > PAUSED_SHARE_MAX * self.leads_ns) | (
+            self.longest_ns * self.counts.astype(np.float64) > OUTAGE_FACTOR * self.leads_ns
+        )
+        are_plain: Mask = (self.leads_ns > 0) & has_pause
         return are_plain
 
 
@@ -156,14 +154,7 @@ class PlainMeans:
     @property
     def weight_ns(self) -> float | None:
         """The time for which a reading counts, or None unless bursts fill a read whose means were not `applied`."""
-        if not self._parts:
-            return None
-        known = _merged(self._parts)
-        # Long bursts need no plain mean, since their pauses have no weight. But a roll-up's windows hide these pauses.
-        is_rare = (
-            (known.paused_ns > 0) & (known.leads_ns > 0) & (2 * known.leads_ns < self._last - self._first)
-        )
-        if not (known.are_plain | is_rare).all():
+        if not self._parts or not (known := _merged(self._parts)).are_plain.all():
             return None
         return float(known.leads_ns.sum() / max(known.counts.sum(), 1))
 
@@ -175,13 +166,12 @@ class PlainMeans:
         newest = self._recent.ends[-1:]
         previous = np.append(newest if len(newest) else items.begins[:1], items.ends[:-1])
         intervals_ns = (items.begins - previous).view(np.uint64)
-        stalled_ns = _stalls_ns(self._recent.ends, items, intervals_ns)
         signs = self._signs(piece, items, at_rows, intervals_ns)
         # A stream ends too. So the silence after a series shows no bursts, and matters only if it has weight.
         if signs[0] == 0 and items.begins.item(0) > self._readings.view.last_time:
             return
         is_long = intervals_ns >= STREAM_NS
-        leads_ns = intervals_ns * signs
+        leads_ns, longest_ns = intervals_ns * signs, np.where(is_long, 0, intervals_ns)
         paused_ns = np.where(is_long, np.maximum(np.abs(leads_ns), STREAM_NS), 0)
 
         # The interval before a window's first item may begin in an earlier window. Each gets its own part.
@@ -195,12 +185,13 @@ class PlainMeans:
         left = np.where(crosses, numbering.starts(np.minimum(earlier + np.uint64(1), numbers)), lows)
         leads_ns[firsts] = (highs - entered).view(np.uint64) * signs[firsts]
         is_pause = (signs[firsts] > 0) & is_long[firsts]
-        crossing = np.where(crosses, stalled_ns[firsts], 0), np.where(crosses, paused_ns[firsts], 0)
+        crossing = longest_ns[firsts], paused_ns[firsts]
         self.begins_in_pause |= bool(is_pause[0] and previous[0] < self._first < items.begins[0])
         if rows := piece.rows:
             leads_ns[at_rows] += (rows.lengths_ns - rows.pause_ns) * np.where(_are_sampled(rows), 1.0, -1.0)
-            weightless_count = np.ceil(rows.pause_ns / np.maximum(rows.longest_ns, 1))
-            paused_ns[at_rows] += _paused_ns(rows) + weightless_count * np.minimum(rows.longest_ns, STREAM_NS)
+            has_pause = rows.longest_ns >= STREAM_NS
+            longest_ns[at_rows] = np.maximum(longest_ns[at_rows], np.where(has_pause, 0, rows.longest_ns))
+            paused_ns[at_rows] += np.where(has_pause, _paused_ns(rows), 0)
         nothing = np.zeros(len(firsts), np.int64)
         self._parts += [
             _Windows(
@@ -216,7 +207,7 @@ class PlainMeans:
                 np.add.reduceat(items.counts, firsts),
                 _sums(items.sums, firsts),
                 np.add.reduceat(leads_ns, firsts),
-                np.add.reduceat(stalled_ns, firsts),
+                np.maximum.reduceat(longest_ns, firsts),
                 np.add.reduceat(paused_ns, firsts),
                 is_pause & crosses,
             ),
@@ -322,9 +313,8 @@ def held_by_counts(means: Columns, counts: Columns, numbering: Numbering, weight
 def can_judge(rows: Summaries) -> Mask:
     """Return of which rows it is clear whether bursts fill them. The others must be decoded."""
     is_stream: Mask = rows.longest_ns < STREAM_NS
-    is_steady = ~_may_change_rate(rows)
     if is_stream.all():
-        return is_steady
+        return is_stream
     means_ns = _mean_intervals_ns(rows)
     # Short bursts by a timer put one of the longest intervals among the first, and halve the mean interval at least.
     has_period = rows.opening_ns >= (1 - TIMER_JITTER) * rows.longest_ns
@@ -333,22 +323,8 @@ def can_judge(rows: Summaries) -> Mask:
     # Far slower than its bursts, a row has slow readings between them, or pauses that kept their weight.
     is_mixed = (rows.pause_ns > 0) & (means_ns >= BURST_INTERVALS * _paces_ns(rows)) & (means_ns < STREAM_NS)
     is_large = rows.valid_count + rows.nan_count >= JUDGED_READINGS
-    can: Mask = is_steady & (is_stream | (is_large & ~may_be_timed & ~is_mixed))
+    can: Mask = is_stream | (is_large & ~may_be_timed & ~is_mixed)
     return can
-
-
-def _stalls_ns(recent: Times, items: _Items, intervals_ns: Lengths) -> Floats:
-    """Return the interval before each item if it is a short pause after the BURST_INTERVALS before it, or else 0."""
-    # Fast path: a slow sensor has none.
-    if (intervals_ns >= STREAM_NS).all():
-        return np.zeros(len(intervals_ns))
-    ends = np.append(recent if len(recent) else items.begins[:1], items.ends)
-    after = np.arange(len(items.ends)) + len(ends) - len(items.ends) - 1
-    since = np.maximum(after - BURST_INTERVALS, 0)
-    lengths_ns = intervals_ns.astype(np.float64)
-    before_ns = (ends[after] - ends[since]).view(np.uint64).astype(np.float64)
-    is_stall = (lengths_ns < STREAM_NS) & (lengths_ns * (after - since) > OUTAGE_FACTOR * before_ns)
-    return np.where(is_stall, lengths_ns, 0)
 
 
 def _of_pauses(pauses_ns: Lengths, closings_ns: Lengths) -> Integers:
@@ -381,51 +357,11 @@ def _closings_ns(rows: Summaries) -> Lengths:
 
 
 def _paused_ns(rows: Summaries) -> Floats:
-    """Estimate the time of each row's pauses that have weight. A change of rate may look like many."""
-    weighted_ns = (rows.lengths_ns - rows.pause_ns).astype(np.float64)
-    counts = (rows.valid_count + rows.nan_count).astype(np.float64)
-    opens_with_pause = _are_pauses(rows.opening_ns, rows)
-    # An end without a pause shows the rate, and what that does not explain is paused. Otherwise the pause repeats.
-    paces_ns = np.where(opens_with_pause, rows.closing_ns / BURST_INTERVALS, rows.opening_ns)
-    repeated_ns = np.minimum(counts / BURST_INTERVALS * rows.opening_ns, weighted_ns)
-    is_repeated = opens_with_pause & (rows.closing_ns >= (1 - TIMER_JITTER) * rows.opening_ns)
-    estimates_ns = np.where(is_repeated, repeated_ns, weighted_ns - counts * paces_ns)
-    paused_ns = np.maximum(estimates_ns, np.where(rows.pause_ns > 0, 0, rows.longest_ns))
-    return np.where(_are_pauses(rows.longest_ns, rows), paused_ns, 0)
-
-
-def _are_pauses(intervals_ns: Lengths, rows: Summaries) -> Mask:
-    """Return whether an interval of each row is a pause."""
-    return (intervals_ns >= STREAM_NS) | (intervals_ns > OUTAGE_FACTOR * _mean_intervals_ns(rows))
-
-
-def _may_change_rate(rows: Summaries) -> Mask:
-    """Return which consecutive rows may have a slower stream where `_paused_ns` sees pauses.
-
-    That matters if their two means differ. Bursts give one row after another the same rate, and a quick end.
-    """
-    held_ns = rows.lengths_ns - rows.pause_ns
-    is_paused: Mask = _paused_ns(rows) > PAUSED_SHARE_MAX * held_ns
-    if not is_paused.any():
-        return is_paused
-    with np.errstate(all="ignore"):
-        weighted = np.where(rows.pause_ns > 0, rows.burst_area, rows.area) / (held_ns - rows.nan_ns)
-        spread = rows.max.astype(np.float64) - rows.min
-        differs = np.abs(weighted - rows.float_sum / rows.valid_count) > MEANS_APART_MAX * spread
-    means_ns = _mean_intervals_ns(rows)
-    has_bursts = is_paused & (rows.closing_ns < 2 * BURST_INTERVALS * means_ns)
-    are_alike = has_bursts[:-1] & has_bursts[1:] & _are_near(means_ns)
-    is_among_bursts = np.append(False, are_alike) & np.append(are_alike, False)
-    # Bursts with long pauses may come at any time. Their rows have no more than one whole pause at either end.
-    opens_slowly = _are_pauses(rows.opening_ns, rows) & (
-        rows.opening_ns < (1 - TIMER_JITTER) * rows.longest_ns
-    )
-    closes_slowly = ~has_bursts & (rows.closing_ns // 2 >= rows.longest_ns)
-    is_unclear = (rows.longest_ns < STREAM_NS) | opens_slowly | closes_slowly
-    # A few slow readings at its start hardly move a row's mean, but would turn its window into one of bursts.
-    misleads = (rows.longest_ns < STREAM_NS) & (rows.opening_ns > BURST_INTERVALS / 3 * means_ns)
-    may_change: Mask = is_paused & ((differs & (spread > 0) & is_unclear) | misleads) & ~is_among_bursts
-    return may_change
+    """Estimate `paused_ns` for rows with a long interval. A row may hide more of them, so alone it is no stream."""
+    weightless_ns = np.ceil(rows.pause_ns / np.maximum(rows.longest_ns, 1)) * STREAM_NS
+    known_ns = np.where(rows.pause_ns > 0, weightless_ns, rows.longest_ns)
+    paused_ns: Floats = np.maximum(known_ns, 2 * PAUSED_SHARE_MAX * (rows.lengths_ns - rows.pause_ns))
+    return paused_ns
 
 
 def _paces_ns(rows: Summaries) -> Floats:
@@ -495,7 +431,7 @@ def _merged(parts: list[_Windows]) -> _Windows:
         np.add.reduceat(joined.counts[order], firsts),
         _sums(joined.sums[order], firsts),
         np.add.reduceat(joined.leads_ns[order], firsts),
-        np.add.reduceat(joined.stalled_ns[order], firsts),
+        np.maximum.reduceat(joined.longest_ns[order], firsts),
         np.add.reduceat(joined.paused_ns[order], firsts),
         np.logical_or.reduceat(joined.follows_pause[order], firsts),
     )

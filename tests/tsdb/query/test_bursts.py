@@ -257,53 +257,12 @@ def test_a_stream_that_pauses_once_keeps_its_weights(paused_at_s: int, pause_s: 
     assert found[0].values.tolist() == pytest.approx([1 + 8 * 360 / (3_600 - pause_s)], abs=0.01)
 
 
-def changing_stream(slow_hz: float, period_s: int) -> tuple[Times, np.ndarray]:
-    """Return an hour of a stream that reads 9 at 100 Hz for a fifth of each period, and 1 more slowly for the rest."""
-    fast = np.arange(0, period_s * SECOND_NS // 5, 10**7)
-    period = np.append(fast, np.arange(fast[-1] + 10**7, period_s * SECOND_NS, int(SECOND_NS / slow_hz)))
-    starts = BEGIN + 7 * SECOND_NS + np.arange(-period_s, 3_600, period_s) * SECOND_NS
-    return (starts[:, None] + period).ravel(), np.tile(np.where(period <= fast[-1], 9.0, 1.0), len(starts))
-
-
 def stored(times: Times, values: np.ndarray) -> Cluster:
     node = Cluster()
     for begin in range(0, len(times), 4_000):
         node.apply(write(times[begin : begin + 4_000], values[begin : begin + 4_000]))
     settle(node)
     return node
-
-
-@pytest.mark.parametrize(
-    ("slow_hz", "period_s", "pause_s", "every_s"),
-    [
-        pytest.param(25, 1_800, 0.2, 3_600, id="one hiccup"),
-        pytest.param(25, 1_800, 0.2, 17, id="hiccups"),
-        pytest.param(25, 1_800, 0.7, 41, id="stalls"),
-        pytest.param(25, 1_800, 8, 3_600, id="a short outage"),
-        pytest.param(2.5, 1_800, 0, 3_600, id="far slower"),
-        pytest.param(2.5, 50, 0, 3_600, id="far slower within each summary"),
-    ],
-)
-def test_a_stream_that_changes_its_rate_keeps_its_weights(slow_hz, period_s, pause_s, every_s) -> None:
-    times, values = changing_stream(slow_hz, period_s)
-    is_sent = (times - BEGIN - 1_000 * SECOND_NS) % (every_s * SECOND_NS) >= pause_s * SECOND_NS
-    node = stored(times[is_sent], values[is_sent])
-    spec = replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS, step_ns=HOUR_NS)
-    with counting_decoded() as counts:
-        assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
-    # Only a summary in which the rate falls or rises far is decoded.
-    assert sum(counts) < len(times) / 3 or slow_hz < 25
-    with without_summaries(node):
-        assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
-
-
-def test_readings_at_random_times_keep_their_weights_if_their_rate_changes() -> None:
-    """They read 9 at about 100 Hz for a fifth of each hour, and 1 at about 10 Hz for the rest."""
-    is_fast = np.arange(1_000_000) % 100_800 < 72_000
-    intervals = np.random.default_rng(3).exponential(np.where(is_fast, 10**7, 10**8)).astype(np.int64) + 1
-    node = stored(BEGIN + intervals.cumsum(), np.where(is_fast, 9.0, 1.0))
-    found = node.query(replace(CHART, end=BEGIN + 9 * HOUR_NS, step_ns=HOUR_NS))
-    assert found[0].values.tolist() == pytest.approx([2.6] * 9, abs=0.2)
 
 
 @pytest.mark.parametrize(("size", "period_ms"), [(10, 100), (20, 250), (100, 500)])
@@ -473,3 +432,17 @@ def test_a_lone_burst_across_the_edge_of_a_row_ends_its_value(beyond: int, is_la
     assert sum(counts) < len(steady)
     with without_summaries(node):
         assert_same(found, answer_of(node, CHART), CHART)
+
+
+@pytest.mark.parametrize("share", [0.0003, 0.003, 0.006, 0.02])
+def test_a_stream_with_hiccups_has_the_same_means_without_summaries(share: float) -> None:
+    random = np.random.default_rng(4)
+    intervals = np.full(100_000, 10 * MILLISECOND_NS)
+    is_hiccup = random.random(len(intervals)) < share
+    intervals[is_hiccup] = random.integers(60 * MILLISECOND_NS, 450 * MILLISECOND_NS, is_hiccup.sum())
+    node = fill(Cluster(), BEGIN + intervals.cumsum())
+    for step_s in (0, 60, 300):
+        spec = replace(CHART, step_ns=step_s * SECOND_NS)
+        found = answer_of(node, spec)
+        with without_summaries(node):
+            assert_same(found, answer_of(node, spec), spec)
