@@ -188,8 +188,10 @@ class PlainMeans:
         crossing = longest_ns[firsts], paused_ns[firsts]
         self.begins_in_pause |= bool(is_pause[0] and previous[0] < self._first < items.begins[0])
         if rows := piece.rows:
-            leads_ns[at_rows] += (rows.lengths_ns - rows.pause_ns) * np.where(_are_sampled(rows), 1.0, -1.0)
             has_pause = rows.longest_ns >= STREAM_NS
+            # As between readings, an interval below STREAM_NS counts even if it ends a burst.
+            counted_ns = np.where(has_pause, rows.lengths_ns - rows.pause_ns, rows.lengths_ns)
+            leads_ns[at_rows] += counted_ns * np.where(_are_sampled(rows), 1.0, -1.0)
             longest_ns[at_rows] = np.maximum(longest_ns[at_rows], np.where(has_pause, 0, rows.longest_ns))
             paused_ns[at_rows] += np.where(has_pause, _paused_ns(rows), 0)
         nothing = np.zeros(len(firsts), np.int64)

@@ -446,3 +446,14 @@ def test_a_stream_with_hiccups_has_the_same_means_without_summaries(share: float
         found = answer_of(node, spec)
         with without_summaries(node):
             assert_same(found, answer_of(node, spec), spec)
+
+
+def test_bursts_within_a_stream_have_the_same_means_without_summaries() -> None:
+    """The longest interval is 4.7 times the mean, or 5.2 times without the pauses after the bursts."""
+    steady = BEGIN + np.arange(20_000) * 200 * MILLISECOND_NS
+    node = fill(Cluster(), np.union1d(steady, steady[5::10, None] + np.arange(38) * 1_000))
+    with counting_decoded() as counts:
+        found = answer_of(node, CHART)
+    assert sum(counts) < 2 * len(steady)
+    with without_summaries(node):
+        assert_same(found, answer_of(node, CHART), CHART)
