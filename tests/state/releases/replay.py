@@ -65,7 +65,8 @@ class Replay:
     def __init__(self, stored=None):
         """Begin with an empty store, or with one that `stored` has returned."""
         self._store = MemoryStore(MemoryDisk())
-        if stored:
+        # A history may have no checkpoint in its first half. Its store is then as empty as a new one.
+        if stored and stored["records"]:
             puts = [
                 (table, bytes.fromhex(key), bytes.fromhex(value)) for table, key, value in stored["records"]
             ]
