@@ -55,6 +55,13 @@ class _Handlers(dict[str, calls.Handler]):
         )
 
 
+class _NoAdmissions(dict[str, Any]):
+    """Remembers no connection's handler, so that `_Handlers` sees each write."""
+
+    def __setitem__(self, peer: str, admission: Any) -> None:
+        pass
+
+
 class ServedNode:
     """A node and its client port. `run` calls a function on the node's loop, and returns its result."""
 
@@ -74,6 +81,7 @@ class ServedNode:
         self._server = ClientServer(node, "127.0.0.1:0")
         self._server.handlers = _Handlers(self._server.handlers, self)
         self.run(self._server.start)
+        self._server._server._admissions = _NoAdmissions()
         self.address = f"127.0.0.1:{self._server.port}"
 
     def stop(self) -> None:
