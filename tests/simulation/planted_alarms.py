@@ -178,7 +178,7 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
         world.household.phases = ("good",)
         world.run_for(3 * SECOND_NS)
         world.household.is_resting = True
-        world.run_for(9 * QUIET.for_ns // 12)
+        world.run_for(10 * QUIET.for_ns // 12)
         # The alarm's timer advances only with an entry.
         leader = process_of(leader_of(world))
         leader.call(partial(leader.core.writes.propose_own, []))
