@@ -281,7 +281,7 @@ def test_the_only_voter_that_dies_while_it_adds_a_member_waits_and_is_recovered_
         assert process_of(recovered).core.state.position.index > committed_index
 
 
-LOST_WRITES = "leader_completeness|state_machine_safety|log_matching"
+LOST_WRITES = "leader_completeness|state_machine_safety|log_matching|read_index_is_current"
 
 
 @each_of(
