@@ -98,6 +98,7 @@ ALARM_TIMES: Sizes = (
     (notification_queue, "RETRY_MIN_NS", 200_000_000),
     (notification_queue, "RETRY_MAX_NS", 1_000_000_000),
     (notifications, "REPORTS_WITHIN_NS", 3_000_000_000),
+    (notifications, "REPORT_TIMEOUT_NS", 2_000_000_000),
     (notifications, "REPORT_AGAIN_NS", 200_000_000),
 )
 """Times so short that alarms begin and end all the time."""
