@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -62,10 +63,16 @@ def test_a_login_follows_the_shared_address_to_another_node(tmp_path: Path) -> N
 
         page.evaluate("location.hash = '#/cluster'; window.isSamePage = true")
         expect(page.locator("li.node")).to_have_count(3)
+        # The notice goes when another node takes the address, so those wait until it has been seen.
+        others = [pi.node for pi in trial.pis if pi is not holder]
+        for node in others:
+            node.signal(signal.SIGSTOP)
         # As in a power cut, no connection is closed.
         run("ip", "link", "set", f"port-{holder.name}", "down")
         holder.node.kill()
         expect(page.locator(".lost-node")).to_contain_text("You need a new login there")
+        for node in others:
+            node.signal(signal.SIGCONT)
         expect(page.locator("#link")).to_have_text(f"connected to {trial.holder(holder).name}")
         expect(page.get_by_role("button", name=f"Replace {holder.name}")).to_be_visible()
         assert page.evaluate("window.isSamePage")
