@@ -12,7 +12,12 @@ from collections.abc import Collection
 import click
 
 from appliance.cli.common import note
-from appliance.cli.time_options import own_zone_name, require_own_zone_name
+from appliance.cli.time_options import (
+    is_machine_in_utc,
+    own_zone_name,
+    require_own_zone_name,
+    require_shown_zone_name,
+)
 from appliance.names.roll_ups import CalendarWidth, Width, is_roll_up, rolled_from
 from appliance.rpc.methods import LIST_SERIES
 from appliance.times.calendar_windows import Step
@@ -50,10 +55,10 @@ def zone_of_query(connection: Connection, asked: reading_pb2.QueryRequest) -> st
             source, width = rolled_from(series.metric)
             if width:
                 widths[series.sensor, source].add(width)
-    own = own_zone_name()
+    shown = "UTC" if is_machine_in_utc() else own_zone_name()
     needed = [zones for zones in map(_zones_of_roll_ups, widths.values()) if zones]
-    if all(own in zones for zones in needed):
-        return require_own_zone_name()
+    if all(shown in zones for zones in needed):
+        return require_shown_zone_name()
     common = set.intersection(*needed)
     if not common:
         raise click.UsageError(

@@ -17,6 +17,7 @@ from appliance.cli.questions import is_at_terminal
 from appliance.times.calendar_windows import Step, find_zone, parse_step, zone_names
 from appliance.times.iso import BareNumber, date_in_digits, lacks_zone, local_offset, read_time, with_offset
 from appliance.times.text import format_time
+from appliance.times.unknown_zone import is_unknown_zone
 from appliance.util.units import parse_duration
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -83,26 +84,31 @@ def is_machine_in_utc() -> bool:
     return not (time.timezone or time.altzone)
 
 
-def has_own_zone() -> bool:
-    """Return whether anybody has set this machine's zone. The container image has none, and so shows UTC."""
-    return bool(os.environ.get("TZ")) or LOCAL_TIME.exists()
-
-
 def own_zone_name() -> str:
-    """Return this machine's IANA time zone from TZ or /etc/localtime, or "" if it has no name."""
+    """Return this machine's IANA time zone from TZ or /etc/localtime, or "" if it is not set or has no name."""
+    variable = os.environ.get("TZ", "").removeprefix(":")
     if is_machine_in_utc():
-        return "UTC"
+        # The C library also shows UTC for a misspelled zone, and for none, as in the container image.
+        is_set = not is_unknown_zone(variable) if variable else LOCAL_TIME.exists()
+        return "UTC" if is_set else ""
     with suppress(OSError, ValueError):
-        name = os.environ.get("TZ", "").removeprefix(":") or str(LOCAL_TIME.readlink())
+        name = variable or str(LOCAL_TIME.readlink())
         return find_zone(name.rpartition("zoneinfo/")[2]).key
     return ""
 
 
 def require_own_zone_name() -> str:
-    """Return this machine's IANA time zone. Raises UsageError if it has no name."""
+    """Return the zone that a command may store as this machine's. Raises UsageError if there is none."""
     if name := own_zone_name():
         return name
-    raise click.UsageError("The time zone of this machine has no name: give --timezone, as in Europe/Rome.")
+    raise click.UsageError(
+        "The time zone of this machine is not set or has no name: give --timezone, as in Europe/Rome."
+    )
+
+
+def require_shown_zone_name() -> str:
+    """Return the zone in which tables show times. Raises UsageError if it has no name."""
+    return "UTC" if is_machine_in_utc() else require_own_zone_name()
 
 
 def parse_step_or_zero(text: str) -> Step:

@@ -4,11 +4,8 @@ import os
 import time
 from unittest import mock
 
-import click
 import pytest
 
-from appliance.cli import time_options
-from appliance.cli.data.alarm_quiet import quiet_hours
 from appliance.container.host_zone import HOST_ZONE_VARIABLE, adopt_host_zone
 
 
@@ -44,12 +41,3 @@ def test_a_name_or_a_rule_that_works_gets_no_warning(start_with, zone):
 def test_the_containers_own_zone_wins_over_the_hosts(start_with):
     assert start_with(TZ="Asia/Tokyo", **{HOST_ZONE_VARIABLE: "Nowhere"}) == ""
     assert time.tzname[0] == "JST"
-
-
-def test_quiet_hours_ask_for_a_zone_in_an_image_that_has_none(start_with, monkeypatch, tmp_path):
-    monkeypatch.setattr(time_options, "LOCAL_TIME", tmp_path / "localtime")
-    start_with()
-    with pytest.raises(click.UsageError, match="give --timezone"):
-        quiet_hours("22:00-07:00", None)
-    start_with(**{HOST_ZONE_VARIABLE: "UTC"})
-    assert quiet_hours("22:00-07:00", None).time_zone == "UTC"

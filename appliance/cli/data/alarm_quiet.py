@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from appliance.cli.time_options import has_own_zone, require_own_zone_name
+from appliance.cli.time_options import require_own_zone_name
 from raftberry.v1 import alarm_pb2
 
 
@@ -24,9 +24,6 @@ def quiet_hours(text: str | None, zone: ZoneInfo | None) -> alarm_pb2.QuietHours
     start, dash, end = text.partition("-")
     if not (dash and text.isascii()):
         raise click.BadParameter("write two times of the day, as in 22:00-07:00.", param_hint="--quiet")
-    if not (zone or has_own_zone()):
-        # A table shows that it is in UTC, but nobody would notice quiet hours that silence the wrong time.
-        raise click.UsageError("This machine has no time zone: give --timezone, as in Europe/Rome.")
     zone_name = zone.key if zone else require_own_zone_name()
     return alarm_pb2.QuietHours(start=start.strip(), end=end.strip(), time_zone=zone_name)
 

@@ -1,0 +1,16 @@
+"""Recognises a value of TZ that the C library does not know, and silently takes for UTC."""
+
+from __future__ import annotations
+
+import os
+
+
+def is_unknown_zone(zone: str) -> bool:
+    """Return whether a TZ that shows UTC is neither a rule nor a file. Its first word then labels times, as PST."""
+    name = zone.removeprefix(":")
+    if not name:
+        return False
+    # A POSIX rule such as GMT0 has an offset, and needs no file.
+    if name.endswith(("UTC", "GMT")) or any(character.isdigit() for character in name):
+        return False
+    return not os.path.isfile(os.path.join(os.environ.get("TZDIR") or "/usr/share/zoneinfo", name))

@@ -1,0 +1,71 @@
+"""Commands store the machine's time zone only if somebody has set one. The container image has none."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from appliance.cli import time_options
+from tests.cli.conftest import Raftberry
+from tests.cli.served_node import ServedNode
+
+SetZone = Callable[[str], None]
+
+DAILY = "policy set meter --rollup 1d"
+STORING = (DAILY, "policy set meter --rollup 1mo", "alarm set cold meter/total --above 1 --quiet 22:00-07:00")
+
+
+@pytest.fixture
+def set_zone(tmp_path: Path) -> Iterator[SetZone]:
+    """Return a function that sets TZ on a machine without /etc/localtime."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time_options, "LOCAL_TIME", tmp_path / "localtime")
+
+        def set_variable(zone: str) -> None:
+            patch.setenv("TZ", zone)
+            time.tzset()
+
+        yield set_variable
+    time.tzset()
+
+
+@pytest.mark.parametrize("command", STORING)
+@pytest.mark.parametrize("zone", ["", ":/etc/no-localtime", "Europe/Rom"])
+def test_a_missing_or_unknown_zone_is_not_stored_as_utc(
+    raftberry: Raftberry, node: ServedNode, set_zone: SetZone, command: str, zone: str
+) -> None:
+    set_zone(zone)
+    before = list(node.node.operations)
+    result = raftberry(*command.split())
+    assert (result.status, "give --timezone" in result.err) == (2, True)
+    assert node.node.operations == before
+    assert raftberry(*command.split(), "--timezone", "Europe/Rome").status == 0
+
+
+@pytest.mark.parametrize("command", STORING)
+@pytest.mark.parametrize("zone", ["UTC", "UTC0"])
+def test_utc_is_stored_where_it_is_set(
+    raftberry: Raftberry, set_zone: SetZone, command: str, zone: str
+) -> None:
+    set_zone(zone)
+    assert raftberry(*command.split()).status == 0
+
+
+def test_what_stores_no_new_zone_needs_none(
+    raftberry: Raftberry, node: ServedNode, set_zone: SetZone, tmp_path: Path
+) -> None:
+    node.store("meter", "total", {time.time_ns(): 1.0})
+    set_zone("UTC")
+    assert raftberry(*DAILY.split()).status == 0
+    set_zone("")
+    for command in (
+        f"{DAILY} --rollup 1h",
+        "policy set fan --rollup 1h",
+        "query meter total --aggregate max --step 1d",
+        f"export {tmp_path / 'meter.csv'} --for-excel de",
+    ):
+        result = raftberry(*command.split())
+        assert result.status == 0, result.err
