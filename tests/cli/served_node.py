@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 import grpc
@@ -15,6 +16,7 @@ from appliance.api import calls
 from appliance.api.server import ClientServer
 from appliance.model import MemberId
 from appliance.names.origins import Origin
+from appliance.rpc import Call, Immediate
 from appliance.state.membership import AddLearner
 from appliance.state.operations import delete_series
 from raftberry.internal.v1 import command_pb2
@@ -37,29 +39,37 @@ class _Handlers(dict[str, calls.Handler]):
     def get(self, path: str) -> calls.Handler | None:
         if path not in self:
             return None
-        name = path.rpartition("/")[2]
+        name, handler = path.rpartition("/")[2], self[path]
+        if isinstance(handler, Immediate):
+            # A connection may remember this handler, and then its further calls come without a lookup.
+            return replace(handler, begin=partial(self._begin, name, handler))
+        if (answer := self._record(name)) is None:
+            return handler
+
+        async def respond(_requests: object, call: Call) -> None:
+            _end_with(call, answer)
+
+        return grpc.stream_stream_rpc_method_handler(respond)
+
+    def _begin(self, name: str, handler: Immediate, request: bytes, call: Call) -> None:
+        if (answer := self._record(name)) is None:
+            handler.begin(request, call)
+        else:
+            _end_with(call, answer)
+
+    def _record(self, name: str) -> Answer | None:
+        """Record a call of a method, and return the test's answer to it."""
         self._served.calls.append(name)
-        answer = self._served.answers.get(name, self._served.answers.get("*"))
-
-        async def respond(_requests: object, context: calls.Context) -> None:
-            if isinstance(answer, Exception):
-                await calls.abort(context, answer)
-            if isinstance(answer, grpc.StatusCode):
-                await context.abort(answer, "what gRPC said", ())
-            await context.write(answer)
-
-        return (
-            self[path]
-            if answer is None
-            else grpc.stream_stream_rpc_method_handler(respond, None, calls.serialize)
-        )
+        return self._served.answers.get(name, self._served.answers.get("*"))
 
 
-class _NoAdmissions(dict[str, Any]):
-    """Remembers no connection's handler, so that `_Handlers` sees each write."""
-
-    def __setitem__(self, peer: str, admission: Any) -> None:
-        pass
+def _end_with(call: Call, answer: Answer) -> None:
+    if isinstance(answer, Exception):
+        calls.fail(call, answer)
+    elif isinstance(answer, grpc.StatusCode):
+        call.end(answer, "what gRPC said")
+    else:
+        call.finish(calls.serialize(answer))
 
 
 class ServedNode:
@@ -81,7 +91,6 @@ class ServedNode:
         self._server = ClientServer(node, "127.0.0.1:0")
         self._server.handlers = _Handlers(self._server.handlers, self)
         self.run(self._server.start)
-        self._server._server._admissions = _NoAdmissions()
         self.address = f"127.0.0.1:{self._server.port}"
 
     def stop(self) -> None:
