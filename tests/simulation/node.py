@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from appliance.alarms.interfaces import NoSender, NotificationSender
 from appliance.alarms.jobs import AlarmJobs
@@ -26,8 +25,7 @@ from appliance.replication.identity import Self
 from appliance.replication.options import NodeOptions
 from appliance.replication.serving.interfaces import AddressSetter
 from appliance.state import Applied, StateOptions
-from appliance.state.write_operations import request_count, single_operations
-from raftberry.internal.v1 import command_pb2, peer_pb2
+from raftberry.internal.v1 import peer_pb2
 from tests.simulation.disk import DiskSpeed, SimWorkers
 from tests.simulation.lmdb_disk import open_disk
 from tests.simulation.ring_disk import RingDisk
@@ -255,7 +253,7 @@ class Process:
         )
         self.alarm_jobs = AlarmJobs(self.core, machine.phone.sender(self) if machine.phone else NoSender())
         self.core.events.listeners.append(self._on_event)
-        self.core.applied_listeners.append(lambda applied: self.watcher.applied(self, singly(applied)))
+        self.core.applied_listeners.append(lambda applied: self.watcher.applied(self, applied))
         self.watcher.started(self)
         self.wake()
         # The check runs jobs out of turn, which could hide a fault. So half of the processes go without it.
@@ -469,22 +467,3 @@ class Active:
 
 
 active = Active()
-
-
-def singly(applied: Applied) -> Applied:
-    """Return an entry whose command and results have one item for each gathered write, as the checkers expect.
-
-    `operations` stays as it is in the log.
-    """
-    if applied.command is None or not any(one.HasField("write_gathered") for one in applied.operations):
-        return applied
-    command = command_pb2.Command()
-    command.CopyFrom(applied.command)
-    del command.operations[:]
-    command.operations.extend(single_operations(applied.command))
-    results = [
-        own
-        for operation, result in zip(applied.operations, applied.results, strict=True)
-        for own in result.of_writes or [result] * request_count(operation)
-    ]
-    return replace(applied, command=command, results=tuple(results))

@@ -43,7 +43,7 @@ from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.clocks import ClockChecker
 from tests.simulation.checkers.disks import DiskView
 from tests.simulation.checkers.elapsed import ElapsedChecker
-from tests.simulation.checkers.reference import Reference
+from tests.simulation.checkers.reference import Reference, singly
 from tests.simulation.checkers.registers import check_registers
 from tests.simulation.checkers.segments import check_segments
 from tests.simulation.disk import DiskSpeed, draw_speed
@@ -560,6 +560,7 @@ class World:
                 checker.after_frame(process, member, frame)
 
     def applied(self, process: Process, applied: Applied) -> None:
+        applied = singly(applied)
         for checker in self._checkers_of(process):
             checker.applied(process, applied)
 

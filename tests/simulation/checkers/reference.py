@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from itertools import takewhile
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance import limits
 from appliance.errors import SequenceReused, SequenceTooOld
@@ -18,6 +19,7 @@ from appliance.model import Verdict
 from appliance.names.origins import Origin
 from appliance.state import Applied, OperationResult
 from appliance.state.operations import decode_columns
+from appliance.state.write_operations import request_count, single_operations
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.checkers.descriptions import DescriptionReference
@@ -84,6 +86,7 @@ class Reference:
         return {key: (s.value, s.mod_revision) for key, s in sorted(last.items()) if s.value is not None}
 
     def apply(self, applied: Applied) -> None:
+        applied = singly(applied)
         self.index = applied.index
         self.signatures.append(signature(applied))
         if applied.command is None:
@@ -235,6 +238,27 @@ def _by_series(readings: Iterable[KeyedReading]) -> dict[SeriesKey, list[tuple[i
 def _form(origin: Origin) -> Origin:
     """Return an origin without Home Assistant's further tags, which a newer line replaces."""
     return origin._replace(tags=tuple(tag for tag in origin.tags if tag[0] != "friendly_name"))
+
+
+def singly(applied: Applied) -> Applied:
+    """Return an entry whose command and results have one item for each gathered write.
+
+    `operations` stays as it is in the log. An entry that is split already is returned as it is.
+    """
+    if applied.command is None:
+        return applied
+    if not any(one.HasField("write_gathered") for one in applied.command.operations):
+        return applied
+    command = command_pb2.Command()
+    command.CopyFrom(applied.command)
+    del command.operations[:]
+    command.operations.extend(single_operations(applied.command))
+    results = [
+        own
+        for operation, result in zip(applied.operations, applied.results, strict=True)
+        for own in result.of_writes or [result] * request_count(operation)
+    ]
+    return replace(applied, command=command, results=tuple(results))
 
 
 def signature(applied: Applied) -> object:

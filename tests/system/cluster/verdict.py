@@ -27,7 +27,6 @@ from tests.simulation.checkers.reference import Reference
 from tests.simulation.checkers.registers import check_registers
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.history import Attempted, History, RegisterRead, RegisterWrite
-from tests.simulation.node import singly
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.system.cluster.recorder import APPLIED, NOT_APPLIED, Done, LocalRead, Read, Recorder, Watched
 
@@ -141,7 +140,7 @@ def tell(entries: Mapping[int, Command], recorder: Recorder, committed_index: in
         term, command = entries[index]
         applied = machine.apply(index, term, command_of(index, command))
         told.terms[term] += 1
-        reference.apply(singly(applied))
+        reference.apply(applied)
         _note_effects(told, applied, machine)
     return told
 
