@@ -281,7 +281,7 @@ def test_the_only_voter_that_dies_while_it_adds_a_member_waits_and_is_recovered_
         assert process_of(recovered).core.state.position.index > committed_index
 
 
-LOST_WRITES = "leader_completeness|state_machine_safety|log_matching|read_index_is_current"
+LOST_WRITES = "leader_completeness|state_machine_safety|log_matching"
 
 
 @each_of(
@@ -321,7 +321,8 @@ LOST_WRITES = "leader_completeness|state_machine_safety|log_matching|read_index_
         Bug(
             replacing(MovedMember, "_decide_return", "voters or others", "voters"),
             the_owner_confirms_an_old_image_of_the_only_voter,
-            LOST_WRITES,
+            # The old image serves a stale read, which ends the run before the loss shows.
+            f"{LOST_WRITES}|read_index_is_current",
             "the only voter does not wait for its copy",
         ),
         Bug(
