@@ -7,6 +7,7 @@ are joined to rows by group and time, and the arithmetic is done.
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Iterator
+from itertools import chain, islice
 from typing import Final
 
 import numpy as np
@@ -24,7 +25,7 @@ from appliance.influxql.evaluation import Span, Workspace, evaluate, type_of
 from appliance.influxql.expressions import Call, Constant, Duration, Name, Operation, walk
 from appliance.influxql.functions import FUNCTIONS, Aggregate, Argument, Math, Transform
 from appliance.influxql.incomplete.dropped import uses_roll_ups
-from appliance.influxql.incomplete.losses import Losses
+from appliance.influxql.incomplete.losses import EACH_INSTANT, Losses
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan, tags_among_arguments
 from appliance.influxql.stored import Groups, Order, ReadRequest, StoredInput, tag_values
@@ -77,10 +78,11 @@ class Execution:
         ]
         only = FUNCTIONS[plan.calls[0].name] if len(plan.calls) == 1 else None
         self._has_one_selector = isinstance(only, Aggregate) and only.is_selector
-        self._losses = Losses(self.windows)
-        """What the functions computed so far lack."""
-        self._filled_groups: list[int] = []
-        """The groups that have all the rows that LIMIT allows. With the newest first, they need no older ones."""
+        self._counts_rows = self._is_subquery and bool(statement.row_limit or statement.row_offset)
+        self._losses: dict[Hashable, Losses] = {}
+        """What each function of the columns lacks, or under None what the limited rows of a plain subquery lack."""
+        self._nested_losses: dict[Hashable, Losses] = {}
+        """What each function inside another one lacked when it was last computed."""
         self._statistic_names = self._statistics_by_field()
         self._step_count = sum(
             len(node.operators) if isinstance(node, Operation) else isinstance(node, Call)
@@ -97,7 +99,7 @@ class Execution:
     @property
     def has_losses(self) -> bool:
         """Whether a function has left out a result that needs readings which only roll-ups hold. Ask after `rows`."""
-        return bool(self._losses.by_group)
+        return any(losses.by_group for losses in self._losses.values())
 
     def rows(self) -> Iterator[Points]:
         """Yield the result in batches of rows. Column i is in `beside[i]`. Raises StatementError, NotApplied."""
@@ -115,26 +117,39 @@ class Execution:
                 yield from map(self._calculated, batches)
                 return
             rows = self._collected(batches)
-            if limit and self._is_subquery:
-                self._filled_groups = np.flatnonzero(np.bincount(rows.groups) == statement.row_limit).tolist()
+            if self._counts_rows:
+                losses = Losses(self.windows, self._lost_to_rows(self._plan.beside, self._span))
+                self._keep_losses(None, losses, rows)
             yield self._calculated(rows)
 
-    def lost(self) -> Iterable[tuple[int, Lost]]:
-        """Return what the rows of some groups lack, because only roll-ups hold it. Call it after `rows`."""
-        if self._plan.calls:
-            return self._losses.by_group.items()
-        found = Losses(self.windows, self._lost_to_rows(self._plan.beside, self._span))
-        for group in self._filled_groups if self._workspace.is_descending else ():
-            found.by_group.pop(group, None)
-        return found.by_group.items()
+    def lost(self, *, is_exact: bool) -> Iterable[tuple[int, Lost]]:
+        """Return what the rows of some groups lack, because only roll-ups hold it. Call it after `rows`.
 
-    def _lost_to_rows(self, fields: Collection[Name], span: Span) -> Iterator[tuple[int, Lost]]:
-        """Yield what the points of some fields lack, once they have been read."""
+        is_exact: plain rows tell it for each instant, and not for each window.
+        """
+        if self._plan.calls or self._counts_rows:
+            return chain.from_iterable(losses.by_group.items() for losses in self._losses.values())
+        return self._lost_to_rows(self._plan.beside, self._span, is_exact=is_exact)
+
+    def _lost_to_rows(
+        self, fields: Collection[Name], span: Span, *, is_exact: bool = False
+    ) -> Iterator[tuple[int, Lost]]:
+        """Yield what the points of some fields lack, once their first batch has been read."""
         if self._workspace.scan.roll_ups is None:
             return
         for subquery in self._subqueries:
-            yield from subquery.lost(self.groups)
-        yield from self._stored.lost_to_readings(fields, span, self.groups, self.windows)
+            yield from subquery.lost(self.groups, is_exact=is_exact)
+        windows = EACH_INSTANT if is_exact else self.windows
+        yield from self._stored.lost_to_readings(fields, span, self.groups, windows)
+
+    def _keep_losses(self, call: Call | None, losses: Losses, limited: Points) -> None:
+        """Record what a function of the columns lacks, or what plain rows do, after LIMIT and OFFSET."""
+        if self._counts_rows and losses.by_group:
+            workspace = self._workspace
+            oldest_ns = max(self._span.start_ns, int(workspace.scan.first_times.min()))
+            limit = self._plan.statement.row_limit
+            losses.apply_limit(limited, limit, oldest_ns, is_descending=workspace.is_descending)
+        self._losses[call] = losses
 
     def streamed_rows(self) -> Iterator[Points]:
         """Yield all rows of a streamable plan with one group, in order, without LIMIT and OFFSET."""
@@ -156,10 +171,9 @@ class Execution:
             self._workspace.budget.charge(costs.STEPS, len(rows) * (len(columns) + self._step_count))
         with self._workspace.budget.reservation() as memory:
             memory.add(size_bytes(len(rows), len(rows.beside) + len(columns)))
-            known = {
-                name: self._losses.unfilled(rows, values, self._without_gaps(name, values, rows))
-                for name, values in rows.beside.items()
-            }
+            known = {name: self._without_gaps(name, values, rows) for name, values in rows.beside.items()}
+            for name in known.keys() & self._losses.keys():
+                known[name] = self._losses[name].unfilled(rows, rows.beside[name], known[name], self._fill)
             beside: dict[Hashable, Values] = {
                 index: evaluate(item.expression, known, len(rows), self._workspace)
                 for index, item in enumerate(columns)
@@ -217,25 +231,25 @@ class Execution:
         function = FUNCTIONS[call.name]
         assert not isinstance(function, Math)
         if isinstance(function, Transform):
-            points = self._collected(self._transformed(call, function, span), is_outermost=is_outermost)
-            if isinstance(field := call.arguments[0], Name) and (self._is_subquery or function.sums_up):
-                self._losses.add(self._lost_to_rows([field], span))
-            if function.sums_up:
-                self._losses.refuse_any(call.name)
-            return points
-        points = self._aggregated(call, function, span, self.groups)
-        losses = Losses(self.windows, self._lost_to_aggregate(call, span))
-        # One resting sensor must not blank a panel with the newest values of many.
-        is_newest = call.name == "last" and not (self._plan.row_condition or self._subqueries)
-        points = losses.whole_results(points, call.name, may_be_empty=is_newest)
-        self._losses.add(losses.by_group.items())
-        batches = [self._in_windows(points, function, span, losses)] if len(points) else []
-        return self._collected(batches, is_outermost=is_outermost)
+            batches, losses = self._transformed(call, function, span)
+        else:
+            points = self._aggregated(call, function, span, self.groups)
+            losses = Losses(self.windows, self._lost_to_aggregate(call, span))
+            # One resting sensor must not blank a panel with the newest values of many.
+            is_newest = call.name == "last" and not (self._plan.row_condition or self._subqueries)
+            points = losses.whole_results(points, call.name, may_be_empty=is_newest)
+            batches = iter([self._in_windows(points, function, span, losses)] if len(points) else [])
+        points = self._collected(batches, is_outermost=is_outermost)
+        if is_outermost:
+            self._keep_losses(call, losses, points)
+        else:
+            self._nested_losses[call] = losses
+        return points
 
     def _lost_to_aggregate(self, call: Call, span: Span) -> Iterable[tuple[int, Lost]]:
         """Return what the aggregate lacks that was computed last."""
         if not isinstance(field := call.arguments[0], Name):
-            return self._losses.by_group.items()
+            return self._nested_losses[field].by_group.items()
         if uses_roll_ups(self._plan, call):
             return self._stored.lost_to_statistics
         return self._lost_to_rows([field], span)
@@ -298,13 +312,28 @@ class Execution:
             return Order.SENSOR
         return Order.TIME if self._subqueries else Order.GROUP
 
-    def _transformed(self, call: Call, function: Transform, span: Span) -> Iterator[Points]:
-        width_ns = self.windows.width_ns * function.looks_back
-        span = span.widened(width_ns, is_descending=self._workspace.is_descending)
+    def _transformed(self, call: Call, function: Transform, span: Span) -> tuple[Iterator[Points], Losses]:
+        """Return the batches of a transform's results, and their losses, which grow while the batches are taken."""
+        is_descending = self._workspace.is_descending
+        span = span.widened(self.windows.width_ns * function.looks_back, is_descending=is_descending)
         argument = int(_argument(call, function, self.windows))
-        return transformed(
-            self._inputs(call, function, span, self.groups), function, argument, self._workspace
-        )
+
+        def transform(batches: Iterable[Points]) -> Iterator[Points]:
+            return transformed(batches, function, argument, self._workspace)
+
+        batches = self._inputs(call, function, span, self.groups)
+        # A subquery or an inner function knows its losses only once it has run.
+        batches = chain(iter(list(islice(batches, 1))), batches)
+        if isinstance(inner := call.arguments[0], Name):
+            losses = Losses(EACH_INSTANT, self._lost_to_rows([inner], span, is_exact=True))
+        else:
+            losses = self._nested_losses[inner]
+        if not losses.by_group:
+            return transform(batches), losses
+        if function.sums_up:
+            losses.refuse_any(call.name)
+        reach = argument - 1 if function.argument is Argument.COUNT else 1
+        return losses.whole_changes(batches, transform, reach, is_descending=is_descending), losses
 
     def _aggregated(self, call: Call, function: Aggregate, span: Span, groups: Groups) -> Points:
         """Compute an aggregate for each non-empty cell: from the store's statistics if possible, or else from rows."""
@@ -418,9 +447,8 @@ class Execution:
         with self._workspace.budget.reservation() as memory:
             memory.add(size_bytes(grid.size, len(points.beside)) + grid.size * WORK_BYTES)
             points = grid.points()
-            return replace(
-                points, values=losses.unfilled(points, points.values, self._filled(points, function))
-            )
+            filled = self._filled(points, function)
+            return replace(points, values=losses.unfilled(points, points.values, filled, self._fill))
 
     def _filled(self, points: Points, function: Aggregate) -> Values:
         values = points.values

@@ -19,7 +19,6 @@ from appliance.influxql.functions import FUNCTIONS, Aggregate
 from appliance.influxql.lexer import UnfitStatement
 from appliance.influxql.planning import Plan
 from appliance.influxql.stored import Groups, ReadRequest, tag_values
-from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.selector import TagCondition
 
 
@@ -34,7 +33,7 @@ class Inner(Protocol):
 
     def rows(self) -> Iterator[Points]: ...
 
-    def lost(self) -> Iterable[tuple[int, Lost]]: ...
+    def lost(self, *, is_exact: bool) -> Iterable[tuple[int, Lost]]: ...
 
 
 class Subquery:
@@ -79,21 +78,16 @@ class Subquery:
                 }
                 yield Points(outer[rows.groups], rows.times, values, beside)
 
-    def lost(self, groups: Groups) -> Iterator[tuple[int, Lost]]:
+    def lost(self, groups: Groups, *, is_exact: bool) -> Iterator[tuple[int, Lost]]:
         """Yield what the rows of the newest `batches` lack, with the outer group that lacks it."""
-        if self._newest is None or not (found := list(self._newest.lost())):
+        if self._newest is None or not (found := list(self._newest.lost(is_exact=is_exact))):
             return
         outer = self._newest.groups.within(groups)
-        statement = self._plan.statement
-        counts_from_oldest = (
-            statement.row_limit or statement.row_offset
-        ) and not self._workspace.is_descending
         for group, lost in found:
-            if self._plan.calls or statement.row_limit or statement.row_offset:
+            if self._plan.calls:
                 # Such rows lie at their windows' starts, or depend on their neighbours.
                 lost.earliests = lost.starts
-                until = TIME_MAX if counts_from_oldest else lost.ends.item(-1)
-                lost.doubted_until = max(lost.doubted_until, until)
+                lost.doubted_until = max(lost.doubted_until, lost.ends.item(-1))
             # The bounds are those of stored values, and not of what the subquery computes from them.
             lost.least, lost.greatest = -math.inf, math.inf
             yield outer.item(group), lost

@@ -19,13 +19,14 @@ from appliance.tsdb.query.chosen import SeriesList
 from appliance.tsdb.query.correcting import Lineage
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.pieces import Piece
-from appliance.tsdb.query.rolled.lost import Lost
+from appliance.tsdb.query.rolled.lost import INSTANTS, Lost
 from appliance.tsdb.query.rolled.scanning import Selection
 from appliance.tsdb.query.scan import Extremes, Scan, Skips
 from appliance.tsdb.query.window_statistics import Statistic, Statistics
 from appliance.tsdb.query.windows import WindowGrid
 
 __all__ = [
+    "INSTANTS",
     "Extremes",
     "Levelling",
     "Lineage",

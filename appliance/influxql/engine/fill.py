@@ -77,14 +77,18 @@ def with_lines(points: Points, width_ns: int) -> Values:
     values, groups = points.values, points.groups
     if values.type < Type.INTEGER:
         return values
-    before = _last_known(values, groups)
-    after = len(points) - 1 - _last_known(values[::-1], groups[::-1])[::-1]
+    before, after = nearest_known(values, groups)
     is_between = ~values.is_known & values.is_number[before] & values.is_number[after]
     numbers, steps = values.numbers, points.times // width_ns
     slopes = (numbers[after] - numbers[before]) / (steps[after] - steps[before])
     return values.replaced(
         is_between, Values.of(values.type, slopes * (steps - steps[before]) + numbers[before])
     )
+
+
+def nearest_known(values: Values, groups: Integers) -> tuple[Integers, Integers]:
+    """Return for each point the indexes of the known values around it, or else of its group's first and last point."""
+    return _last_known(values, groups), len(values) - 1 - _last_known(values[::-1], groups[::-1])[::-1]
 
 
 def _last_known(values: Values, groups: Integers) -> Integers:

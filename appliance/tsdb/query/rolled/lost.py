@@ -1,13 +1,14 @@
 """The windows of a query that would be wrong, because they need readings that only roll-ups still hold.
 
-Such a window stays empty, and a single total is refused. Memory is bounded by the query's windows. Any thread, one at
-a time.
+Such a window stays empty, and a single total is refused. Memory is bounded by the query's windows, or for `INSTANTS` by
+the kept readings between the lost ones. Any thread, one at a time.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import Final
 
 import numpy as np
 
@@ -16,6 +17,9 @@ from appliance.times.text import format_time
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.format.summaries import Mask
 from appliance.tsdb.query.windows import Numbering, WindowGrid
+
+INSTANTS: Final = WindowGrid(1)
+"""The grid of results that have the times of single readings. A grid without steps would join all gaps into one."""
 
 
 class Lost:
@@ -31,7 +35,7 @@ class Lost:
         """For each span, the earliest time in its first window at which a reading may be lost."""
 
         self.doubted_until = TIME_MIN
-        """The time before which kept rows may be wrong too, because a subquery has computed or counted them."""
+        """The time before which kept rows may be wrong too, because a subquery has computed them."""
 
         self.least: float = math.inf
         self.greatest: float = -math.inf
@@ -100,10 +104,14 @@ class Lost:
 
     def touches(self, labels: Times) -> Mask:
         """Return which of the windows with these starts lack readings."""
+        return self.touches_between(labels, labels)
+
+    def touches_between(self, firsts: Times, lasts: Times) -> Mask:
+        """Return for each pair of window starts whether these windows, or any between them, lack readings."""
         if not (self and self._grid.has_steps):
-            return np.full(len(labels), bool(self))
-        indexes = self.starts.searchsorted(labels, "right") - 1
-        is_touched: Mask = (indexes >= 0) & (labels < self.ends[indexes])
+            return np.full(len(firsts), bool(self))
+        indexes = self.starts.searchsorted(lasts, "right") - 1
+        is_touched: Mask = (indexes >= 0) & (firsts < self.ends[indexes])
         return is_touched
 
     def refusal(self, total: str) -> str:

@@ -29,7 +29,7 @@ from appliance.tsdb.query.history import Part, Sources
 from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.rolled.coverage import Coverage
-from appliance.tsdb.query.rolled.lost import Lost
+from appliance.tsdb.query.rolled.lost import INSTANTS, Lost
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead
@@ -202,7 +202,12 @@ class RolledRead:
             pieces = part.counts(part.roll_up.windows.begin_of(low), high) if low <= high else iter(())
             for counted in rechunk(pieces, WINDOWS_AT_ONCE):
                 begins, ends = counted.times, part.window_ends(counted.times)
-                is_gone = self._remains(part, (), begins, ends, request).counts < counted.values
+                remains = self._remains(part, (), begins, ends, request)
+                is_gone = remains.counts < counted.values
+                if grid.step_ns == INSTANTS.step_ns:
+                    # Otherwise a sensor that skips windows would leave a span for each of its dropped readings.
+                    goes_on = is_gone[1:] & ~remains.follows_others[1:]
+                    ends = np.append(np.where(goes_on, begins[1:], ends[:-1]), ends[-1])
                 lost.add(np.maximum(begins[is_gone], low), np.minimum(ends[is_gone] - 1, high) + 1)
         if uncounted := self._coverage.uncounted:
             starts, ends = np.array([(span.start, span.stop) for span in uncounted]).T
