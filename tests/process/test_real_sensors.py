@@ -28,7 +28,7 @@ def expected_readings(path: Path) -> list[tuple[int, float]]:
 
 def import_file(node: Node, path: Path) -> None:
     # One file has two values for some times.
-    node.command("import", str(path), "--sensor", path.stem, "--metric", "value", "--yes")
+    node.command("import", str(path), "--sensor", path.stem, "--metric", "value", "--keep-last")
 
 
 def check_all_files(cluster: Cluster, node: str) -> None:

@@ -136,7 +136,7 @@ def dev_cluster(
         dev.supervisor_pid = processes[0].pid
         dev.leader()
         for file, sensor, metric in series:
-            dev.command("import", str(DATA / file), "--sensor", sensor, "--metric", metric, "--yes")
+            dev.command("import", str(DATA / file), "--sensor", sensor, "--metric", metric, "--keep-last")
             # These readings are years old, and Home folds such a device away unless the owner has edited it.
             dev.command("device", "set", sensor, "--name", sensor)
         if own_sensors:
