@@ -235,7 +235,7 @@ def _configuration(data: bytes) -> None:
 
 
 def _summaries(data: bytes) -> None:
-    key_size = 25 if data[24:25] == b"\x02" else 24
+    key_size = 25 if data[24:25] in (b"\x02", b"\x03") else 24
     decode_summaries(data[:key_size], data[key_size:])
 
 
@@ -638,9 +638,9 @@ def _summary_records() -> list[bytes]:
     row = dict.fromkeys(Summaries._fields, 1)
     rows = [row | {"begin": time, "end": time + 1} for time in range(0, 40, 2)]
     records = (
-        encode_summaries(1, Span(0, 99), summaries_of(rows[:count], ValueType.FLOAT), has_deviations=is_new)
+        encode_summaries(1, Span(0, 99), summaries_of(rows[:count], ValueType.FLOAT), record_format)
         for count in (1, 20)
-        for is_new in (False, True)
+        for record_format in (1, 2, 3)
     )
     return [key + value for _, key, value in records]
 

@@ -18,7 +18,7 @@ from appliance.state import Applied, CheckpointWork, OperationResult, StateMachi
 from appliance.state.operations import encode_columns, encode_command, raise_feature_level, write_readings
 from appliance.storage.store import TABLES, Record, Store, StoreBatch
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.tsdb.compaction.summary_backfill import BackfillPosition, backfill_some
+from appliance.tsdb.compaction.summary_backfill import BackfillPosition
 from appliance.tsdb.compaction.tail_writer import CompactionBatch
 from appliance.tsdb.encoding.columns import value_dtype
 from appliance.tsdb.encoding.series_keys import key_of
@@ -204,7 +204,7 @@ class Cluster:
         position: BackfillPosition | None = BackfillPosition()
         while position is not None:
             with self.store.snapshot() as reader:
-                changes, position, moved = backfill_some(reader, position, self.options.summaries)
+                changes, position, moved = self.state.summarize_some(reader, position)
             if changes is not None:
                 self.store.commit(changes)
                 count += 1

@@ -15,13 +15,13 @@ import numpy as np
 from appliance.errors import CorruptData
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.storage.store import StoreReader
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 from appliance.tsdb.deviations import deviations_of, differences
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, value_dtype
 from appliance.tsdb.format.blocks import Block, block_key, decode_block, key_behind
 from appliance.tsdb.format.summaries import (
-    FORMAT_1_COLUMNS,
+    COLUMN_COUNTS,
     Lengths,
     Summaries,
     decode_summaries,
@@ -29,6 +29,7 @@ from appliance.tsdb.format.summaries import (
     first_block_time,
 )
 from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, INSTANT_NS, burst_ends, ends_burst
+from appliance.tsdb.query.gaps.stalls import STALL_FACTOR, are_stalls
 from appliance.tsdb.query.iterator import merged_runs, rechunk
 from appliance.tsdb.query.pieces import Indexes, changes
 from appliance.tsdb.query.reader import runs_of_blocks
@@ -138,8 +139,16 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times, intervals: Lengths
     times, values = readings.times, readings.values
     ends = np.append(begins[1:], len(times))
     np.subtract(times[1:], times[:-1], out=intervals[:-1].view(np.int64))
+    shortest_ns = intervals[:-1].min(initial=TIME_MAX).item()
     intervals[ends - 1] = 0
     longest_ns = np.maximum.reduceat(intervals, begins)
+    first_ns, last_ns = intervals[begins], intervals[np.maximum(ends - 2, begins)]
+    # Fast path: a steady series has no stall.
+    stalls = (
+        _stalls(values, intervals) if longest_ns.max().item() > STALL_FACTOR * shortest_ns else begins[:0]
+    )
+    stalled_ns = (intervals[stalls] - intervals[stalls - 1]).astype(np.float64)
+    stalled_rows = begins.searchsorted(stalls) - 1
     opening = np.minimum(begins[:, None] + np.arange(BURST_INTERVALS), ends[:, None] - 1)
     opening_ns = intervals[opening].max(axis=1)
     paused = _pauses_after_bursts(readings, begins, intervals, longest_ns)
@@ -196,7 +205,18 @@ def _rows(readings: Columns, begins: Indexes, reaches: Times, intervals: Lengths
         pause_ns=pause_ns,
         opening_ns=opening_ns,
         closing_ns=(times[ends - 1] - times[np.maximum(ends - 1 - BURST_INTERVALS, begins)]).view(np.uint64),
+        stalled_ns=np.bincount(stalled_rows, stalled_ns, len(begins)).astype(np.float64),
+        stalled_area=np.bincount(stalled_rows, values[stalls] * stalled_ns, len(begins)).astype(np.float64),
+        first_ns=first_ns,
+        last_ns=last_ns,
     )
+
+
+def _stalls(values: Values, intervals: Lengths) -> Indexes:
+    """Return the intervals that count for `stalled_ns`. intervals: those after each reading, with 0 after a row."""
+    found = np.flatnonzero(are_stalls(intervals[:-1], intervals[1:])) + 1
+    stalls: Indexes = found[~np.isnan(values[found])]
+    return stalls
 
 
 def _pauses_after_bursts(
@@ -306,13 +326,14 @@ def _are_alike(stored: Summaries, computed: Summaries) -> bool:
         scales: dict[str, Values] = {
             "float_sum": sizes * computed.valid_count,
             "area": sizes * computed.lengths_ns,
+            "mean_offset": differences(computed.max, computed.min),
+            "squares": computed.squares,
+            "burst_area": sizes * (computed.lengths_ns - computed.pause_ns),
+            "stalled_ns": computed.stalled_ns,
+            "stalled_area": sizes * computed.stalled_ns,
         }
-        if stored.lacks_deviations.all():
-            computed = Summaries._make((*computed[:FORMAT_1_COLUMNS], *stored[FORMAT_1_COLUMNS:]))
-        else:
-            scales |= {"mean_offset": differences(computed.max, computed.min), "squares": computed.squares}
-            scales["burst_area"] = sizes * (computed.lengths_ns - computed.pause_ns)
-        for name, found, expected in zip(Summaries._fields, stored, computed, strict=True):
+        names = Summaries._fields[: COLUMN_COUNTS[stored.format]]
+        for name, found, expected in zip(names, stored, computed, strict=False):
             if name in scales:
                 is_alike = _are_near(found, expected, scales[name] * _SUM_TOLERANCE)
             elif name == "reach":

@@ -28,9 +28,11 @@ from appliance.tsdb.format.blocks import block_key
 from appliance.tsdb.format.ids import encode_id
 
 _KEY: Final = struct.Struct(">QQQ")
-_FORMAT_WITH_DEVIATIONS: Final = 2
-_KEY_ENDING: Final = bytes([_FORMAT_WITH_DEVIATIONS])
-"""It follows the key of a record of format 2, so that the search for older ones reads keys only."""
+FORMAT_WITH_DEVIATIONS: Final = 2
+FORMAT_WITH_STALLS: Final = 3
+_KEY_ENDINGS: Final = {FORMAT: b"", FORMAT_WITH_DEVIATIONS: b"\x02", FORMAT_WITH_STALLS: b"\x03"}
+"""The key names the format, so that the search for older records reads keys only."""
+_FORMATS: Final = {ending: number for number, ending in _KEY_ENDINGS.items()}
 _HEADER: Final = struct.Struct(">BH")
 _COLUMN: Final = struct.Struct(">BI")
 _SIGN: Final = 1 << 63
@@ -99,9 +101,30 @@ class Summaries(NamedTuple):
     closing_ns: Lengths
     """The sum of the last BURST_INTERVALS, by which the pause after the row is judged."""
 
+    stalled_ns: Floats
+    """The time that stalls (query/gaps/stalls.py) add, unless NaN began them. It is -1 in a row before format 3."""
+
+    stalled_area: Floats
+    """The part of `area` that lies in `stalled_ns`. A row before format 3 has 0 from here on."""
+
+    first_ns: Lengths
+    last_ns: Lengths
+    """With `first_ns`, the row's first and last interval, by which the stalls at its edges are judged."""
+
     @property
     def lacks_deviations(self) -> Mask:
         return self.squares < 0
+
+    @property
+    def lacks_stalls(self) -> Mask:
+        return self.stalled_ns < 0
+
+    @property
+    def format(self) -> int:
+        """The newest format whose columns all rows have."""
+        if self.lacks_deviations.any():
+            return FORMAT
+        return FORMAT_WITH_DEVIATIONS if self.lacks_stalls.any() else FORMAT_WITH_STALLS
 
     @property
     def row_count(self) -> int:
@@ -129,7 +152,12 @@ class Summaries(NamedTuple):
 _TIME_COLUMNS: Final = slice(1, 7)
 """The columns that are stored as differences to `begin`, which are small."""
 
-FORMAT_1_COLUMNS: Final = Summaries._fields.index("mean_offset")
+COLUMN_COUNTS: Final = {
+    FORMAT: Summaries._fields.index("mean_offset"),
+    FORMAT_WITH_DEVIATIONS: Summaries._fields.index("stalled_ns"),
+    FORMAT_WITH_STALLS: len(Summaries._fields),
+}
+"""The number of columns in each format. A newer one only adds some."""
 
 
 @cache
@@ -137,9 +165,13 @@ def _dtypes(value_type: ValueType) -> list[np.dtype[Any]]:
     """Return the type of each column."""
     others = {
         **dict.fromkeys(("first", "last", "min", "max"), value_dtype(value_type)),
-        **dict.fromkeys(("float_sum", "area", "mean_offset", "squares", "burst_area"), np.dtype(np.float64)),
         **dict.fromkeys(
-            ("nan_ns", "longest_ns", "pause_ns", "opening_ns", "closing_ns"), np.dtype(np.uint64)
+            ("float_sum", "area", "mean_offset", "squares", "burst_area", "stalled_ns", "stalled_area"),
+            np.dtype(np.float64),
+        ),
+        **dict.fromkeys(
+            ("nan_ns", "longest_ns", "pause_ns", "opening_ns", "closing_ns", "first_ns", "last_ns"),
+            np.dtype(np.uint64),
         ),
     }
     return [others.get(name, _BITS) for name in Summaries._fields]
@@ -158,35 +190,31 @@ def join_summaries(parts: Sequence[Summaries]) -> Summaries:
     return Summaries._make(map(np.concatenate, zip(*parts, strict=True)))
 
 
-def summary_key(ref: int, span: Span, *, has_deviations: bool = False) -> bytes:
+def summary_key(ref: int, span: Span, record_format: int = FORMAT) -> bytes:
     """Return the key of a record. The last time leads, so that a search for a time finds the record that holds it."""
-    return _KEY.pack(ref, span.last + _SIGN, span.first + _SIGN) + (_KEY_ENDING if has_deviations else b"")
+    return _KEY.pack(ref, span.last + _SIGN, span.first + _SIGN) + _KEY_ENDINGS[record_format]
 
 
-def holds_deviations(key: bytes) -> bool:
-    """Return whether the record of this key has `mean_offset` and `squares`."""
-    return key[_KEY.size :] == _KEY_ENDING
-
-
-def _format_of(key: bytes) -> int:
-    return _FORMAT_WITH_DEVIATIONS if holds_deviations(key) else FORMAT
+def format_of(key: bytes) -> int:
+    """Return the format of a record, given a key that `decode_summary_key` accepts."""
+    return _FORMATS[key[_KEY.size :]]
 
 
 def decode_summary_key(key: bytes) -> tuple[int, Span]:
     """Return the series ref and the span of a record. Raises CorruptData."""
-    if len(key) != _KEY.size and not holds_deviations(key):
+    if len(key) < _KEY.size or key[_KEY.size :] not in _FORMATS:
         raise CorruptData("store summaries", f"a key has {len(key)} bytes")
     ref, last, first = _KEY.unpack_from(key)
     return ref, Span(first - _SIGN, last - _SIGN)
 
 
-def encode_summaries(ref: int, span: Span, rows: Summaries, *, has_deviations: bool = True) -> Record:
-    """Return a record of format 2, or without `has_deviations` one of format 1."""
-    key = summary_key(ref, span, has_deviations=has_deviations)
-    columns = rows if has_deviations else rows[:FORMAT_1_COLUMNS]
-    matrix = np.stack([column.view(np.int64) for column in columns])
+def encode_summaries(
+    ref: int, span: Span, rows: Summaries, record_format: int = FORMAT_WITH_STALLS
+) -> Record:
+    key = summary_key(ref, span, record_format)
+    matrix = np.stack([column.view(np.int64) for column in rows[: COLUMN_COUNTS[record_format]]])
     matrix[_TIME_COLUMNS] -= rows.begin
-    parts = [bytes([_format_of(key)]), _HEADER.pack(rows.first.dtype == np.int64, rows.row_count)]
+    parts = [bytes([record_format]), _HEADER.pack(rows.first.dtype == np.int64, rows.row_count)]
     for codec, packed in map(pack_column, matrix):
         parts += (_COLUMN.pack(codec, len(packed)), packed)
     return "summaries", key, b"".join(parts)
@@ -199,19 +227,17 @@ def decode_summaries(key: bytes, record: bytes) -> Summaries:
     def read(cursor: Cursor) -> Summaries:
         is_integer, count = cursor.unpack(_HEADER)
         dtypes = _dtypes(INTEGER_TYPE if is_integer else FLOAT_TYPE)
-        columns = [_read_column(cursor, count).view(dtype) for dtype in dtypes[:FORMAT_1_COLUMNS]]
-        if holds_deviations(key):
-            columns += [_read_column(cursor, count).view(dtype) for dtype in dtypes[FORMAT_1_COLUMNS:]]
-        else:
-            columns += [np.zeros(count, dtype) for dtype in dtypes[FORMAT_1_COLUMNS:]]
-            columns[Summaries._fields.index("squares")] -= 1
+        stored_count = COLUMN_COUNTS[format_of(key)]
+        columns = [_read_column(cursor, count).view(dtype) for dtype in dtypes[:stored_count]]
+        for name, dtype in zip(Summaries._fields[stored_count:], dtypes[stored_count:], strict=True):
+            columns.append(np.full(count, -1 if name in ("squares", "stalled_ns") else 0, dtype))
         columns[_TIME_COLUMNS] = [column + columns[0] for column in columns[_TIME_COLUMNS]]
         rows = Summaries._make(columns)
         if count and not _is_in_order(rows, span):
             raise ValueError("the rows are not in order of time")
         return rows
 
-    return decode("summaries", key, record, read, wanted=_format_of(key))
+    return decode("summaries", key, record, read, wanted=format_of(key))
 
 
 def decode_row_spans(key: bytes, record: bytes) -> tuple[Times, Lengths]:
@@ -223,7 +249,7 @@ def decode_row_spans(key: bytes, record: bytes) -> tuple[Times, Lengths]:
         cursor.rest()
         return begins, lengths.view(np.uint64)
 
-    return decode("summaries", key, record, read, wanted=_format_of(key))
+    return decode("summaries", key, record, read, wanted=format_of(key))
 
 
 def _read_column(cursor: Cursor, count: int) -> Integers:

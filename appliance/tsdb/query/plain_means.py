@@ -1,7 +1,8 @@
 """Gives a window the plain mean of its readings if bursts fill most of its time.
 
 Weights by time would give a burst's last sample the whole pause after it. A stream with rare pauses is left to the
-weights, and so are slow readings, which a few bursts would drown in a plain mean.
+weights, and so are slow readings, which a few bursts would drown in a plain mean. A plain mean errs in turn if the rate
+follows the value. So where there are pauses, the mean without stalls (gaps/stalls.py) decides: the nearer one wins.
 
 Invariant: the choice depends on the readings in and next to the window, not on the range of the query. Any thread, one
 at a time.
@@ -21,6 +22,7 @@ from appliance.tsdb.encoding.columns import Columns, Times, concatenate
 from appliance.tsdb.format.summaries import Integers, Lengths, Mask, Summaries
 from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, ends_burst
 from appliance.tsdb.query.gaps.intervals import OUTAGE_FACTOR, STREAM_NS
+from appliance.tsdb.query.gaps.stalls import StallFreeWeights, within_rows
 from appliance.tsdb.query.held import Floats, Held
 from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.series_reader import SeriesReader
@@ -41,6 +43,9 @@ JUDGED_READINGS: Final = 512
 
 PAUSED_SHARE_MAX: Final = 0.001
 """The share of a stream's time that its pauses may give to wrong readings. A plain mean errs if the rate changes."""
+
+STALLED_SHARE_MAX: Final = 0.05
+"""The share of a stream's time that stalls may take, if its weighted roll-up is to count. That errs by no more."""
 
 _SLOW_CLOSING_NS: Final = BURST_INTERVALS * STREAM_NS
 
@@ -81,16 +86,21 @@ class _Windows(NamedTuple):
     paused_ns: Floats
     """The time that weights would get wrong at the longer ones: all of it, or at most STREAM_NS if it has no weight."""
 
+    stall_free_areas: Floats
+    stall_free_ns: Floats
+    """With `stall_free_areas`, as in `stalls.Weighted`. Each interval counts for the window in which it begins."""
+
     follows_pause: Mask
     """Whether the empty windows before it lie in a pause after a burst."""
 
     @property
-    def are_plain(self) -> Mask:
+    def have_bursts(self) -> Mask:
+        """Whether quick readings with pauses fill most of each window."""
         has_pause = (self.paused_ns > PAUSED_SHARE_MAX * self.leads_ns) | (
             self.longest_ns * self.counts.astype(np.float64) > OUTAGE_FACTOR * self.leads_ns
         )
-        are_plain: Mask = (self.leads_ns > 0) & has_pause
-        return are_plain
+        have_bursts: Mask = (self.leads_ns > 0) & has_pause
+        return have_bursts
 
 
 class PlainMeans:
@@ -108,8 +118,9 @@ class PlainMeans:
         self._first, self._last = first, last
         self._parts: list[_Windows] = []
         self._recent = _Closings.of_readings(np.empty(0, np.int64))
+        self._stall_free = StallFreeWeights()
         self.has_bursts = False
-        """Whether some window so far has got its plain mean."""
+        """Whether bursts fill some window so far."""
 
         self.begins_in_pause = False
 
@@ -132,16 +143,19 @@ class PlainMeans:
         known = _merged(self._parts)
         done_count = known.numbers.searchsorted(held.numbers[-1], "right")
         self._parts = [_Windows._make(column[done_count:] for column in known)]
-        is_plain = known.are_plain
-        if not (is_plain.any() or known.follows_pause.any()):
+        has_bursts = known.have_bursts
+        if not (has_bursts.any() or known.follows_pause.any()):
             return held
         at = np.minimum(known.numbers.searchsorted(held.numbers), len(known.numbers) - 1)
         is_own = known.numbers[at] == held.numbers
         is_paused = known.follows_pause[at] & (known.numbers[at] > held.numbers)
-        is_replaced = np.where(is_own, is_plain[at], is_paused)
+        is_replaced = np.where(is_own, has_bursts[at], is_paused)
         self.has_bursts |= bool(is_replaced.any())
         with np.errstate(all="ignore"):
             means = np.where(is_own, known.sums[at] / known.counts[at], np.nan)
+            stall_free = known.stall_free_areas[at] / known.stall_free_ns[at]
+            # Summaries before format 3 give NaN. So they leave the plain mean, until the backfill has replaced them.
+            is_replaced &= ~(np.abs(held.means() - stall_free) < np.abs(means - stall_free))
             durations_ns = np.where(is_replaced & np.isnan(means), 0, held.durations_ns)
             areas = np.where(durations_ns > 0, means * durations_ns, 0)
         return held._replace(
@@ -154,9 +168,14 @@ class PlainMeans:
     @property
     def weight_ns(self) -> float | None:
         """The time for which a reading counts, or None unless bursts fill a read whose means were not `applied`."""
-        if not self._parts or not (known := _merged(self._parts)).are_plain.all():
+        if not self._parts or not (known := _merged(self._parts)).have_bursts.all():
             return None
-        return float(known.leads_ns.sum() / max(known.counts.sum(), 1))
+        leads_ns = known.leads_ns.sum()
+        # The pauses after long bursts have no weight, and so are no part of `leads_ns`. A roll-up's windows hide them.
+        read_ns = min(self._last, self._readings.view.last_time) - self._first
+        if known.stall_free_ns.sum() >= max((1 - STALLED_SHARE_MAX) * leads_ns, read_ns / 2):
+            return None
+        return float(leads_ns / max(known.counts.sum(), 1))
 
     def _note(self, piece: Summarized) -> None:
         """Add each item of a piece, and the interval before it, to their windows."""
@@ -167,9 +186,10 @@ class PlainMeans:
         previous = np.append(newest if len(newest) else items.begins[:1], items.ends[:-1])
         intervals_ns = (items.begins - previous).view(np.uint64)
         signs = self._signs(piece, items, at_rows, intervals_ns)
+        stall_free = self._stall_free.before_items(piece, at_rows, intervals_ns)
         # A stream ends too. So the silence after a series shows no bursts, and matters only if it has weight.
         if signs[0] == 0 and items.begins.item(0) > self._readings.view.last_time:
-            return
+            intervals_ns = np.zeros_like(intervals_ns)
         is_long = intervals_ns >= STREAM_NS
         leads_ns, longest_ns = intervals_ns * signs, np.where(is_long, 0, intervals_ns)
         paused_ns = np.where(is_long, np.maximum(np.abs(leads_ns), STREAM_NS), 0)
@@ -185,7 +205,13 @@ class PlainMeans:
         left = np.where(crosses, numbering.starts(np.minimum(earlier + np.uint64(1), numbers)), lows)
         leads_ns[firsts] = (highs - entered).view(np.uint64) * signs[firsts]
         is_pause = (signs[firsts] > 0) & is_long[firsts]
-        crossing = longest_ns[firsts], paused_ns[firsts]
+        crossing = (
+            longest_ns[firsts],
+            paused_ns[firsts],
+            stall_free.areas[firsts],
+            stall_free.durations_ns[firsts],
+        )
+        stall_free.areas[firsts] = stall_free.durations_ns[firsts] = 0
         self.begins_in_pause |= bool(is_pause[0] and previous[0] < self._first < items.begins[0])
         if rows := piece.rows:
             has_pause = rows.longest_ns >= STREAM_NS
@@ -194,6 +220,10 @@ class PlainMeans:
             leads_ns[at_rows] += counted_ns * np.where(_are_sampled(rows), 1.0, -1.0)
             longest_ns[at_rows] = np.maximum(longest_ns[at_rows], np.where(has_pause, 0, rows.longest_ns))
             paused_ns[at_rows] += np.where(has_pause, _paused_ns(rows), 0)
+            within = within_rows(rows, intervals_ns[at_rows])
+            with np.errstate(all="ignore"):
+                stall_free.areas[at_rows] += within.areas
+            stall_free.durations_ns[at_rows] += within.durations_ns
         nothing = np.zeros(len(firsts), np.int64)
         self._parts += [
             _Windows(
@@ -211,6 +241,8 @@ class PlainMeans:
                 np.add.reduceat(leads_ns, firsts),
                 np.maximum.reduceat(longest_ns, firsts),
                 np.add.reduceat(paused_ns, firsts),
+                _sums(stall_free.areas, firsts),
+                np.add.reduceat(stall_free.durations_ns, firsts),
                 is_pause & crosses,
             ),
         ]
@@ -435,5 +467,7 @@ def _merged(parts: list[_Windows]) -> _Windows:
         np.add.reduceat(joined.leads_ns[order], firsts),
         np.maximum.reduceat(joined.longest_ns[order], firsts),
         np.add.reduceat(joined.paused_ns[order], firsts),
+        _sums(joined.stall_free_areas[order], firsts),
+        np.add.reduceat(joined.stall_free_ns[order], firsts),
         np.logical_or.reduceat(joined.follows_pause[order], firsts),
     )

@@ -228,7 +228,7 @@ class Report(Struct):
     """The time for which a value held."""
 
     has_bursts: bool = False
-    """Whether bursts fill some window, so that its TIME_MEAN is the plain mean (plain_means.py)."""
+    """Whether bursts fill some window, so that its TIME_MEAN may be the plain mean (plain_means.py)."""
 
     silence_limits: SilenceLimits | None = None
     """The silence limits on the day of the last reading, with `wants_silence_limits`."""

@@ -17,7 +17,7 @@ from appliance.tsdb.format.summaries import (
     decode_summaries,
     decode_summary_key,
     encode_summaries,
-    holds_deviations,
+    format_of,
 )
 from tests.replication.harness import Cluster, Machine, cluster, put
 from tests.state.fakes import write
@@ -63,7 +63,7 @@ def test_a_store_without_summaries_gets_them_and_then_rests() -> None:
     with cluster(size=1) as made:
         machine = restart_without_summaries(made)
         made.elect()
-        assert [holds_deviations(key) for key, _ in summaries_of(machine)] == [True]
+        assert [format_of(key) for key, _ in summaries_of(machine)] == [3]
         with patch.object(machine.core.store, "commit") as commit:
             made.run_for(60_000)
         assert not commit.called

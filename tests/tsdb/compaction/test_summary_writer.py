@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.errors import CorruptData
 from appliance.state.operations import delete_series
 from appliance.times.nanoseconds import HOUR_NS, MILLISECOND_NS, SECOND_NS, TIME_MAX, TIME_MIN
@@ -24,7 +25,7 @@ from appliance.tsdb.format.summaries import (
     decode_summaries,
     decode_summary_key,
     encode_summaries,
-    holds_deviations,
+    format_of,
     join_summaries,
     scan_summaries,
 )
@@ -39,7 +40,7 @@ from tests.tsdb.query.summaries.stores import (
     are_summaries_right,
     lose_summaries,
     summary_keys,
-    to_format_1,
+    to_format,
     without_summaries,
 )
 
@@ -138,6 +139,10 @@ def test_a_row_describes_its_readings() -> None:
         "pause_ns": 0,
         "opening_ns": 7,
         "closing_ns": 18,
+        "stalled_ns": 6,
+        "stalled_area": 6,
+        "first_ns": 1,
+        "last_ns": 2,
     }
 
 
@@ -296,15 +301,15 @@ def test_missing_summaries_are_filled_in_and_change_no_hash() -> None:
 
 def test_summaries_without_deviations_serve_until_the_backfill_has_replaced_them() -> None:
     node = an_hour()
-    to_format_1(node)
+    to_format(node, 1)
     append(node, HOUR_READINGS, HOUR_READINGS)
     drop_before(node, BEGIN + 100 * SECOND_NS)
     settle(node)
-    assert [holds_deviations(key) for _, key in summary_keys(node)] == [False, True]
+    assert [format_of(key) for _, key in summary_keys(node)] == [1, 3]
     sizes = replace(node.options.summaries, backfill_readings_max=100_000)
     position, decoded = BackfillPosition(), []
     while position is not None:
-        changes, position, _ = backfill_some(node.store.snapshot(), position, sizes)
+        changes, position, _ = backfill_some(node.store.snapshot(), position, sizes, features.LEVEL)
         node.store.commit(changes)
         assert are_summaries_right(node)
         assert decoded_for_means(node) <= FEW
@@ -312,6 +317,18 @@ def test_summaries_without_deviations_serve_until_the_backfill_has_replaced_them
     assert len(decoded) == 4
     assert decoded[0] > decoded[1] > decoded[2] > FEW >= decoded[3]
     assert node.backfill() == 0
+
+
+def test_summaries_get_their_stalls_only_once_every_member_can_read_them() -> None:
+    node = Cluster(level=features.OLDEST)
+    append(node, 0, HOUR_READINGS)
+    node.checkpoint()
+    assert (node.backfill(), {format_of(key) for _, key in summary_keys(node)}) == (0, {2})
+    node.raise_level()
+    assert node.backfill() == 0, "a crash could still bring back the store's older level"
+    node.checkpoint()
+    assert (node.backfill(), {format_of(key) for _, key in summary_keys(node)}) == (1, {3})
+    assert are_summaries_right(node)
 
 
 @pytest.mark.parametrize("noise", [0.001, 1.0])
@@ -341,7 +358,7 @@ def test_deviations_at_a_large_offset_are_those_of_two_passes(noise: float) -> N
 def test_a_conversion_decodes_no_more(factor: float, is_format_1: bool) -> None:
     node = an_hour()
     if is_format_1:
-        to_format_1(node)
+        to_format(node, 1)
     converted = Corrections.of([Correction("s", "m", CorrectionKind.CONVERT, factor=factor, offset=-0.5)])
     for aggregation in (Aggregation.MEAN, Aggregation.MAX, Aggregation.TIME_MEAN):
         assert (

@@ -45,6 +45,10 @@ ROW = {
     "pause_ns": 0,
     "opening_ns": 0,
     "closing_ns": 0,
+    "stalled_ns": -1.0,
+    "stalled_area": 0.0,
+    "first_ns": 0,
+    "last_ns": 0,
 }
 KEY = bytes.fromhex("0000000000000007 80000000000000c8 7fffffffffffffff")
 TIMES = ("64", "09", "feffffffffffffff", "01", "08", "03", "04")
@@ -67,7 +71,7 @@ def as_lists(rows: Summaries) -> list[tuple[np.dtype, list[float]]]:
 @pytest.mark.parametrize("value_type", VALUES)
 def test_a_record_has_golden_bytes(value_type: ValueType) -> None:
     rows = summaries_of([ROW], value_type)
-    assert encode_summaries(7, Span(-1, 200), rows, has_deviations=False) == (
+    assert encode_summaries(7, Span(-1, 200), rows, 1) == (
         "summaries",
         KEY,
         golden(value_type),
@@ -77,14 +81,20 @@ def test_a_record_has_golden_bytes(value_type: ValueType) -> None:
 
 
 @pytest.mark.parametrize("value_type", VALUES)
-def test_a_record_with_deviations_has_golden_bytes(value_type: ValueType) -> None:
+@pytest.mark.parametrize("record_format", [2, 3])
+def test_the_newer_formats_have_golden_bytes(record_format: int, value_type: ValueType) -> None:
     bursts = {"burst_area": 2.0, "pause_ns": 8, "opening_ns": 9, "closing_ns": 10}
-    rows = summaries_of([ROW | bursts | {"mean_offset": -0.5, "squares": 3.0}], value_type)
+    row = ROW | bursts | {"mean_offset": -0.5, "squares": 3.0}
+    columns = ["0000000000000040", "08", "09", "0a"]
+    if record_format == 3:
+        row |= {"stalled_ns": 4.0, "stalled_area": -2.0, "first_ns": 11, "last_ns": 12}
+        columns += ["0000000000001040", "00000000000000c0", "0b", "0c"]
+    rows = summaries_of([row], value_type)
     added = bytes.fromhex("00 00000008 000000000000e0bf 00 00000008 0000000000000840")
-    for column in ("0000000000000040", "08", "09", "0a"):
+    for column in columns:
         added += bytes.fromhex(f"00 00000008 {column:0<16}")
-    key, record = KEY + b"\x02", b"\x02" + golden(value_type)[1:] + added
-    assert encode_summaries(7, Span(-1, 200), rows) == ("summaries", key, record)
+    key, record = KEY + bytes([record_format]), bytes([record_format]) + golden(value_type)[1:] + added
+    assert encode_summaries(7, Span(-1, 200), rows, record_format) == ("summaries", key, record)
     assert decode_summary_key(key) == (7, Span(-1, 200))
     assert as_lists(decode_summaries(key, record)) == as_lists(rows)
 
@@ -103,10 +113,10 @@ def test_a_record_that_is_cut_out_of_order_or_outside_its_span_is_refused() -> N
     for key, wrong in (
         (KEY, record[:-1]),
         (KEY[:-1], record),
-        (KEY + b"\x03", record),
+        (KEY + b"\x04", record),
         (summary_key(7, Span(101, 200)), record),
         (summary_key(7, Span(0, 108)), record),
-        (KEY, encode_summaries(7, Span(-1, 200), join_summaries([rows, rows]), has_deviations=False)[2]),
+        (KEY, encode_summaries(7, Span(-1, 200), join_summaries([rows, rows]), 1)[2]),
     ):
         with pytest.raises(CorruptData):
             decode_summaries(key, wrong)

@@ -15,6 +15,7 @@ from appliance.tsdb.compaction.block_builder import BlockBuilder
 from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.format.blocks import decode_block
+from appliance.tsdb.query import plain_means
 from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.spec import Aggregation, QuerySpec, SeriesKind
 from tests.state.fakes import NOW, Cluster, seeds, write
@@ -457,3 +458,83 @@ def test_bursts_within_a_stream_have_the_same_means_without_summaries() -> None:
     assert sum(counts) < 2 * len(steady)
     with without_summaries(node):
         assert_same(found, answer_of(node, CHART), CHART)
+
+
+def changing_stream(slow_hz: float, period_s: int) -> tuple[Times, np.ndarray]:
+    """Return an hour of a stream that reads 9 at 100 Hz for a fifth of each period, and 1 more slowly for the rest."""
+    fast = np.arange(0, period_s * SECOND_NS // 5, 10**7)
+    period = np.append(fast, np.arange(fast[-1] + 10**7, period_s * SECOND_NS, int(SECOND_NS / slow_hz)))
+    starts = BEGIN + 7 * SECOND_NS + np.arange(-period_s, 3_600, period_s) * SECOND_NS
+    return (starts[:, None] + period).ravel(), np.tile(np.where(period <= fast[-1], 9.0, 1.0), len(starts))
+
+
+@pytest.mark.parametrize(
+    ("slow_hz", "period_s", "pause_s", "every_s"),
+    [
+        pytest.param(25, 1_800, 0.2, 3_600, id="one hiccup"),
+        pytest.param(25, 1_800, 0.2, 17, id="hiccups"),
+        pytest.param(25, 1_800, 0.7, 41, id="stalls"),
+        pytest.param(25, 1_800, 8, 3_600, id="a short outage"),
+        pytest.param(2.5, 1_800, 0, 3_600, id="far slower"),
+        pytest.param(2.5, 50, 0, 3_600, id="far slower within each summary"),
+    ],
+)
+def test_a_stream_that_changes_its_rate_keeps_its_weights(slow_hz, period_s, pause_s, every_s) -> None:
+    times, values = changing_stream(slow_hz, period_s)
+    is_sent = (times - BEGIN - 1_000 * SECOND_NS) % (every_s * SECOND_NS) >= pause_s * SECOND_NS
+    node = stored(times[is_sent], values[is_sent])
+    spec = replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS, step_ns=HOUR_NS)
+    with counting_decoded() as counts:
+        assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
+    # Only a summary in which the rate falls or rises far is decoded.
+    assert sum(counts) < len(times) / 3 or slow_hz < 25
+    with without_summaries(node):
+        assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
+
+
+def test_readings_at_random_times_keep_their_weights_if_their_rate_changes() -> None:
+    """They read 9 at about 100 Hz for a fifth of each hour, and 1 at about 10 Hz for the rest."""
+    is_fast = np.arange(1_000_000) % 100_800 < 72_000
+    intervals = np.random.default_rng(3).exponential(np.where(is_fast, 10**7, 10**8)).astype(np.int64) + 1
+    node = stored(BEGIN + intervals.cumsum(), np.where(is_fast, 9.0, 1.0))
+    found = node.query(replace(CHART, end=BEGIN + 9 * HOUR_NS, step_ns=HOUR_NS))
+    assert found[0].values.tolist() == pytest.approx([2.6] * 9, abs=0.2)
+
+
+def test_a_stream_that_idles_at_one_reading_a_second_keeps_its_weights() -> None:
+    """It reads 9 at 100 Hz for 40 minutes, and then 1 with a single far outlier."""
+    change = BEGIN + 2_400 * SECOND_NS
+    times = np.append(np.arange(BEGIN, change, 10**7), np.arange(change, BEGIN + HOUR_NS + 1, SECOND_NS))
+    values = np.where(times < change, 9.0, 1.0)
+    values[1_000] = 3_609
+    found = stored(times, values).query(replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS))
+    assert found[0].values.tolist() == pytest.approx([(2 * 9 + 1) / 3 + 0.01])
+
+
+@pytest.mark.parametrize("seed", seeds(4, 40))
+def test_summaries_give_the_mean_without_stalls_of_their_readings(seed: int, monkeypatch) -> None:
+    random = np.random.default_rng(seed)
+    paces = random.choice([2, 10, 40], 100).repeat(1_000) * MILLISECOND_NS
+    intervals = paces * random.choice([1, 2, 3, 9], len(paces), p=[0.4, 0.2, 0.2, 0.2])
+    values = np.where(random.random(len(paces)) < seed % 2 / 3, np.nan, random.normal(paces / 1e7))
+    node = stored(BEGIN + intervals.cumsum(), values)
+    are_stalls = intervals[1:] > 2 * intervals[:-1]
+    weights = np.where(are_stalls, intervals[:-1], intervals[1:])
+    weights[0], weights[np.isnan(values[:-1])] = intervals[1], 0
+    expected = np.nansum(weights * values[:-1]) / weights.sum()
+
+    found = []
+
+    def applied(self, held):
+        known = plain_means._merged(self._parts)
+        found.append(known.stall_free_areas.sum() / known.stall_free_ns.sum())
+        return held
+
+    monkeypatch.setattr(PlainMeans, "applied", applied)
+    converted = Corrections.of([Correction("s", "m", CorrectionKind.CONVERT, factor=-2.0, offset=1.0)])
+    with counting_decoded() as counts:
+        node.query(CHART)
+    assert sum(counts) < len(values) / 3 or seed % 2
+    assert found[-1] == pytest.approx(expected, rel=1e-10)
+    node.query(replace(CHART, corrections=converted))
+    assert found[-1] == pytest.approx(1 - 2 * expected, rel=1e-10)

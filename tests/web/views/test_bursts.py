@@ -93,3 +93,16 @@ async def test_bursts_do_not_drown_heartbeats_after_retention(node, http, monkey
         rolled = await chart(http, BEGIN, BEGIN + hours * HOUR)
         assert rolled["rolled_ms"] == [HOUR]
         assert rolled["mean"] == pytest.approx([1] * hours, abs=0.01)
+
+
+async def test_a_stream_with_a_hiccup_is_weighted_by_time_after_retention(node, http, monkeypatch) -> None:
+    """It reads 9 quickly for a fifth of the dropped hour, and has one hiccup in the kept one."""
+    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
+    await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR * MS, 0),))))
+    change, hiccup = BEGIN + HOUR // 5, BEGIN + 90 * MINUTE
+    await store(node, NAME, dict.fromkeys(range(BEGIN, change, 100), 9.0))
+    await store(node, NAME, dict.fromkeys(range(change, hiccup, 400), 1.0))
+    await store(node, NAME, dict.fromkeys(range(hiccup + 8_000, BEGIN + 2 * HOUR + 1, 400), 1.0))
+    await test_rolled_means.roll_up(node, BEGIN + DAY)
+    await node.commit(drop_readings([(*NAME, (BEGIN + HOUR) * MS)]))
+    assert (await chart(http, BEGIN, BEGIN + HOUR))["time_mean"] == pytest.approx(2.6)

@@ -29,11 +29,11 @@ def lose_summaries(node: Cluster) -> None:
         del node.store.tables[key]
 
 
-def to_format_1(node: Cluster) -> None:
-    """Rewrite the stored summaries in the format without deviations."""
+def to_format(node: Cluster, record_format: int) -> None:
+    """Rewrite the stored summaries in an older format."""
     for table, key in summary_keys(node):
         rows = decode_summaries(key, node.store.tables.pop((table, key)))
-        _, old_key, record = encode_summaries(*decode_summary_key(key), rows, has_deviations=False)
+        _, old_key, record = encode_summaries(*decode_summary_key(key), rows, record_format)
         node.store.tables[table, old_key] = record
 
 

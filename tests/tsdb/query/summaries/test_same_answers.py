@@ -21,10 +21,11 @@ from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.compaction import summarize
 from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from appliance.tsdb.encoding.series_keys import key_of
-from appliance.tsdb.format.summaries import holds_deviations
+from appliance.tsdb.format.summaries import format_of
 from appliance.tsdb.query import many, series_reader, silences
 from appliance.tsdb.query.aggregate import FROM_SUMMARIES, Aggregator
 from appliance.tsdb.query.gaps import bursts, reporting_intervals
+from appliance.tsdb.query.gaps.stalls import StallFreeWeights, Weighted
 from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.series_reader import OfflineSign
 from appliance.tsdb.query.spec import HELD_AGGREGATIONS, Aggregation, QuerySpec, SeriesKind
@@ -39,7 +40,7 @@ from tests.tsdb.query.summaries.stores import (
     are_summaries_right,
     lose_summaries,
     summary_keys,
-    to_format_1,
+    to_format,
     without_summaries,
 )
 
@@ -64,7 +65,7 @@ class Life:
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
         self.node = Cluster(SMALL)
-        self._age = {1: lose_summaries, 2: to_format_1}.get(seed % 4)
+        self._age = {1: lose_summaries, 2: partial(to_format, record_format=1 + seed // 8 % 2)}.get(seed % 4)
         self.step_ns = self.random.choice([SECOND_NS // 5, 4 * SECOND_NS, 4 * SECOND_NS, 100 * SECOND_NS])
         self.ends = dict.fromkeys(SENSORS, BEGIN)
         self.has_bursts = seed % 4 == 3
@@ -88,7 +89,7 @@ class Life:
         self.random.choices(list(weights), list(weights.values()))[0]()
 
     def upgrade(self) -> None:
-        """Once, leave the store without summaries or with those of format 1. Otherwise fill them in."""
+        """Once, leave the store without summaries or with those of an older format. Otherwise fill them in."""
         if self._age and summary_keys(self.node):
             self._age(self.node)
             self._age = None
@@ -96,7 +97,7 @@ class Life:
                 # Records of both formats are to meet writes and queries.
                 return
         self.node.backfill()
-        assert all(holds_deviations(key) for _, key in summary_keys(self.node))
+        assert all(format_of(key) == 3 for _, key in summary_keys(self.node))
 
     def time(self, sensor: str) -> int:
         """Return the time of a possible reading, or one beside it."""
@@ -340,6 +341,11 @@ def test_answers_are_the_same_with_and_without_summaries(seed: int, monkeypatch:
         monkeypatch.setattr(silences, "can_judge", lambda rows: True)
         monkeypatch.setattr(PlainMeans, "applied", lambda _, held: held)
         monkeypatch.setattr(PlainMeans, "watching", lambda _, before, pieces: pieces)
+    elif seed % 4 == 2:
+        # Rows of older formats know no stalls, and so must choose as the readings would without them.
+        monkeypatch.setattr(
+            StallFreeWeights, "before_items", lambda _, __, ___, ns: Weighted(*np.full((2, len(ns)), np.nan))
+        )
     used = Counter()
     mixed = reading.SummarizedRead._mixed
 

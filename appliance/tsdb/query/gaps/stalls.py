@@ -1,0 +1,74 @@
+"""Weighs readings by time, except that a stall counts only for as long as the interval before it.
+
+A stall is an interval much longer than the one before it: the pause after a burst, or a hiccup of a stream. A lasting
+change of the rate is one stall only. So this mean is the plain one for even bursts, and the weighted one for a stream.
+
+Summaries store the stalls within their rows, so another rule needs another format of theirs. Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.tsdb.format.summaries import Floats, Integers, Lengths, Mask, Summaries
+from appliance.tsdb.query.summaries.reading import Summarized
+
+STALL_FACTOR: Final = 2
+"""A stall is more than so many times as long as the interval before it. A timer's jitter stays below that, and
+the pause after the slowest bursts above it."""
+
+
+def are_stalls(before_ns: Lengths, intervals_ns: Lengths) -> Mask:
+    """Return which intervals are stalls. before_ns: the interval before each, or 0 if there is none."""
+    are: Mask = (intervals_ns > STALL_FACTOR * before_ns) & (before_ns > 0)
+    return are
+
+
+class Weighted(NamedTuple):
+    """The sums of value times nanoseconds, and of those nanoseconds. Both are NaN for a row of an older format."""
+
+    areas: Floats
+    durations_ns: Floats
+
+
+class StallFreeWeights:
+    """Follows a read of a series. Its *items* are the readings and the rows of its pieces, in order of time."""
+
+    def __init__(self) -> None:
+        self._newest_value = np.full(1, np.nan)
+        self._before_newest_ns = np.zeros(1, np.uint64)
+
+    def before_items(self, piece: Summarized, at_rows: Integers, intervals_ns: Lengths) -> Weighted:
+        """Weigh the interval before each item of the next piece. at_rows: the index of each row among the items."""
+        values, before_ns = piece.readings.values.astype(np.float64, copy=False), intervals_ns
+        if rows := piece.rows:
+            last_values = np.where((rows.last_time == rows.end) & (rows.valid_count > 0), rows.last, np.nan)
+            values = np.insert(values, at_rows - np.arange(len(at_rows)), last_values)
+            before_ns = intervals_ns.copy()
+            before_ns[at_rows] = np.where(rows.begin < rows.end, rows.last_ns, intervals_ns[at_rows])
+        values, self._newest_value = np.concatenate((self._newest_value, values[:-1])), values[-1:].copy()
+        before_ns, self._before_newest_ns = (
+            np.concatenate((self._before_newest_ns, before_ns[:-1])),
+            before_ns[-1:],
+        )
+        durations_ns = np.where(are_stalls(before_ns, intervals_ns), before_ns, intervals_ns).astype(
+            np.float64
+        )
+        is_nan = np.isnan(values)
+        values[is_nan] = durations_ns[is_nan] = 0
+        with np.errstate(all="ignore"):
+            return Weighted(values * durations_ns, durations_ns)
+
+
+def within_rows(rows: Summaries, before_ns: Lengths) -> Weighted:
+    """Weigh the intervals within each row. before_ns: the interval before it, by which its first one is judged."""
+    begins_with_value = (rows.first_time == rows.begin) & (rows.valid_count > 0)
+    first_stalls = begins_with_value & are_stalls(before_ns, rows.first_ns)
+    first_stalled_ns = np.where(first_stalls, rows.first_ns - before_ns, 0).astype(np.float64)
+    stalled_ns = np.where(rows.lacks_stalls, np.nan, rows.stalled_ns + first_stalled_ns)
+    held_ns = (rows.lengths_ns - rows.nan_ns).astype(np.float64)
+    with np.errstate(all="ignore"):
+        areas = rows.area - rows.stalled_area - rows.first * first_stalled_ns
+    return Weighted(np.where(rows.lacks_stalls, np.nan, areas), held_ns - stalled_ns)
