@@ -15,13 +15,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance import limits
-from appliance.model import ValueType
+from appliance.model import INTEGER_TYPE, ValueType
 from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns, width_key
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, Corrections, Link
 from appliance.tsdb.encoding.chunks import Span, clip
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find, value_dtype
 from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of
+from appliance.tsdb.format.summaries import Mask
 from appliance.tsdb.query.caveats import Caveats, Reason
 from appliance.tsdb.query.corrected import CorrectedReadings, StoredViews, common_type
 from appliance.tsdb.query.corrected_roll_ups import CorrectedRollUp, RollUpName
@@ -192,13 +193,56 @@ class Part(Struct, frozen=True, eq=False):
         return found
 
     def counts(self, first: int, last: int) -> Iterator[Columns]:
-        """Yield the counts of the windows. An imported roll-up may have floats, or none: each window then counts 1."""
+        """Yield the counts of the windows. An imported window may have a float, or none: it then counts 1."""
+        for piece in self.maxima.between(first, last) if self._may_lack_counts else ():
+            until = piece.times.item(-1)
+            ones = Columns(piece.times, np.ones(len(piece.times), np.int64))
+            both = concatenate([*self._stored_counts(first, until), ones])
+            times, indexes = np.unique(both.times, return_index=True)
+            yield Columns(times, both.values[indexes])
+            first = until + 1
+        yield from self._stored_counts(first, last)
+
+    def _stored_counts(self, first: int, last: int) -> Iterator[Columns]:
         stored = self.stored("count")
-        for piece in (stored or self.maxima).between(first, last):
-            counts = piece.values if stored else np.ones(len(piece.times), np.int64)
+        for piece in stored.between(first, last) if stored and first <= last else ():
+            counts = piece.values
             if counts.dtype != np.int64:
                 counts = np.nan_to_num(counts).clip(0, 2**53).astype(np.int64)
             yield Columns(piece.times, counts)
+
+    @property
+    def _may_lack_counts(self) -> bool:
+        """Whether some maxima may have no count. Policies write both, and so do most imports and sites."""
+        if not (stored := self.stored("count")):
+            return True
+        extents = {
+            (view.reading_count, view.first_time, view.last_time) for view in (stored.view, self.maxima.view)
+        }
+        return len(extents) > 1 and bool(self._sources.brought[self.link.series.names])
+
+    def exact(self, statistic: str) -> SeriesReader | None:
+        """Do as `stored`, but take counts that are floats for missing."""
+        stored = self.stored(statistic)
+        return (
+            None if stored and statistic == "count" and stored.view.value_type is not INTEGER_TYPE else stored
+        )
+
+    def lack(self, statistic: str, begins: Times) -> Mask:
+        """Return which of some windows have no exact value of a statistic, before any correction."""
+        stored = self.exact(statistic)
+        if stored and statistic == "count" and not self._may_lack_counts:
+            return np.zeros(len(begins), np.bool_)
+        is_lacking = np.ones(len(begins), np.bool_)
+        for piece in stored.between(begins.item(0), begins.item(-1)) if stored else ():
+            indexes, is_wanted = find(piece.times, begins)
+            is_lacking[indexes[is_wanted]] = False
+        return is_lacking
+
+    @property
+    def dropped_before(self) -> int:
+        """The time before which the roll-up's series has lost its readings."""
+        return self._sources.dropped_before[self.link.series.names]
 
     def counted(self, first: int, last: int) -> Iterator[Counted]:
         """Yield the spans and the counts of the windows that overlap first <= time <= last."""

@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from appliance.model import INTEGER_TYPE
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Link
 from appliance.tsdb.encoding.chunks import Span
@@ -44,9 +43,6 @@ class Coverage:
         self.filled: list[range] = []
         """The gaps in and near the span that brought windows fill."""
 
-        self.uncounted: list[range] = []
-        """Those of `filled` that are also `missing`, because their windows have no counts."""
-
         for link in reversed(list(sources.corrections.links(sources.names))):
             wholes = whole_parts(link, sources, readings)[:WIDTHS_MAX]
             self._add(link, sources, wholes, as_chart=as_chart)
@@ -55,13 +51,6 @@ class Coverage:
         """Add the parts and the missing spans of one series of the chain."""
         own = sources.views.found.get(link.series.names)
         counted = [(whole, (whole.stored("count") or whole.maxima).view) for whole in wholes]
-        if not as_chart:
-            # A chart also draws imported roll-ups, whose counts may be floats or missing.
-            counted = [
-                (whole, counts)
-                for whole, counts in counted
-                if counts.value_type is INTEGER_TYPE and whole.stored("count")
-            ]
         dropped_whole_before = max(
             (whole.recorded_time(counts) for whole, counts in counted), default=TIME_MIN
         )
@@ -72,7 +61,7 @@ class Coverage:
         elif len(counted) > 1:
             shared = range(max(counts.first_time for _, counts in counted), gone_before)
             counted.sort(key=lambda pair: self._cuts(pair[0], shared))
-        gaps = _within([range(link.start, link.end)], born, gone_before)
+        gaps = missing = _within([range(link.start, link.end)], born, gone_before)
         stored = sources.views.narrowed.get(link.series.names)
         readings = self._readings.of(stored) if stored else None
         compared = compared_span(readings, sources.brought[link.series.names], self._span)
@@ -88,22 +77,18 @@ class Coverage:
             self.parts += (
                 _extended(parts, whole, range(filled[0].start, filled[-1].stop)) if filled else parts
             )
-            preferred.append(whole)
             complete_from = windows.end_of(max(counts.first_time, _lacks_before(whole, counts)) - 1)
             lacking = [
                 range(TIME_MIN, complete_from),
                 *_within(whole.holes, complete_from, end),
                 range(max(complete_from, end), TIME_MAX),
             ]
-            gaps = [gap for span in lacking for gap in _within(gaps, span.start, span.stop)]
-        self.missing += _within(gaps, TIME_MIN, dropped_before)
-        for whole in wholes:
-            if whole not in preferred:
-                spans = filled_spans(whole, preferred, readings, compared, ())
-                self.missing += spans
-                uncounted = _within(spans, dropped_before, TIME_MAX)
-                self.uncounted += uncounted
-                self.filled += uncounted
+            missing = _shared(missing, lacking)
+            # A roll-up without counts gives no totals, so a wider one is still needed for its time.
+            if as_chart or whole.exact("count"):
+                preferred.append(whole)
+                gaps = _shared(gaps, lacking)
+        self.missing += _within(missing, TIME_MIN, dropped_before)
 
     def _cuts(self, whole: Part, dropped: range) -> tuple[bool, int]:
         """Return whether the query's windows cut those of a roll-up in a span, and how many ends of its range do."""
@@ -153,6 +138,10 @@ def _born(counted: list[tuple[Part, SeriesView]]) -> int:
 def _lacks_before(whole: Part, counts: SeriesView) -> int:
     """Return the time before which a roll-up's windows were dropped, or never computed. TIME_MIN if it has all."""
     return max(counts.dropped_before, whole.recorded_time(whole.maxima.view))
+
+
+def _shared(spans: list[range], others: list[range]) -> list[range]:
+    return [span for other in others for span in _within(spans, other.start, other.stop)]
 
 
 def _within(spans: Iterable[range], start: int, end: int) -> list[range]:

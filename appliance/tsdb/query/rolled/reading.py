@@ -139,7 +139,7 @@ class RolledRead:
         """Return first <= time <= last in order of time, and add caveats for the windows that cannot be used.
 
         statistics: those of a roll-up that the caller needs, such as "max". Other columns of its rows mean nothing.
-        lost: gets the windows that are cut or have no deviation, before anything later is yielded.
+        lost: gets the windows that are cut or lack a statistic, before anything later is yielded.
         yields_to_finer: a window is not needed if readings after its part are kept in it, as for a last value.
         """
         request = _Request(self._grid, statistics, caveats, self._cut_windows, yields_to_finer, lost)
@@ -191,8 +191,7 @@ class RolledRead:
     @property
     def _end(self) -> int:
         """The end of the time for which roll-ups stand in."""
-        ends = [*(part.end for part in self._parts), *(span.stop for span in self._coverage.uncounted)]
-        return min(max(ends), TIME_MAX)
+        return min(max(part.end for part in self._parts), TIME_MAX)
 
     def _lost(self, first: int, last: int, grid: WindowGrid) -> Lost:
         lost = Lost(grid)
@@ -203,15 +202,14 @@ class RolledRead:
             for counted in rechunk(pieces, WINDOWS_AT_ONCE):
                 begins, ends = counted.times, part.window_ends(counted.times)
                 remains = self._remains(part, (), begins, ends, request)
-                is_gone = remains.counts < counted.values
+                is_gone = (remains.counts < counted.values) | self._gone_without_count(
+                    part, (), begins, ends, remains
+                )
                 if grid.step_ns == INSTANTS.step_ns:
                     # Otherwise a sensor that skips windows would leave a span for each of its dropped readings.
                     goes_on = is_gone[1:] & ~remains.follows_others[1:]
                     ends = np.append(np.where(goes_on, begins[1:], ends[:-1]), ends[-1])
                 lost.add(np.maximum(begins[is_gone], low), np.minimum(ends[is_gone] - 1, high) + 1)
-        if uncounted := self._coverage.uncounted:
-            starts, ends = np.array([(span.start, span.stop) for span in uncounted]).T
-            lost.add(np.maximum(starts, first), np.minimum(ends - 1, last) + 1)
         if lost:
             lost.works_from = self._end
         return lost
@@ -257,7 +255,11 @@ class RolledRead:
         begins, counts = counted.times, counted.values
         ends = part.window_ends(begins)
         remains = self._remains(part, finer, begins, ends, request)
+        # A chart is an estimate anyway, and takes a window without a count for one reading.
+        is_chart = request.cut_windows is CutWindows.AS_CHART
         has_lost = remains.counts < counts
+        if not is_chart:
+            has_lost |= self._gone_without_count(part, finer, begins, ends, remains)
         if request.yields_to_finer:
             has_lost &= (remains.counts == 0) | (ends <= part.end)
         reaches_beyond = ends - 1 > span.stop - 1
@@ -285,16 +287,20 @@ class RolledRead:
             times = times.clip(part.link.start, ends - 1)
         is_used &= (times >= self._span.first) & (times <= self._span.last)
         columns = {}
-        lacks_deviation = np.zeros(len(begins), np.bool_)
+        lacking: dict[str, Mask] = {}
         is_shown = is_used | is_lost
         for name in request.statistics if is_shown.any() else ():
             columns[name], is_known = self._column(part, name, begins)
             is_used &= is_known
             if name == STDDEV_FIGURE:
-                lacks_deviation = ~is_known
-            else:
-                # The owner's correction hides the window, so no result waits for it.
-                is_shown &= is_known
+                lacking[name] = ~is_known
+            elif not is_known.all():
+                lacking[name] = part.lack(name, begins)
+                # The owner's correction hides the others, so no result waits for them.
+                is_shown &= is_known | lacking[name]
+        if "mean" in columns and not is_chart:
+            lacking["count"] = part.lack("count", begins)
+            is_used &= ~lacking["count"]
         is_estimated = is_cut
         if "mean" in request.statistics:
             # Readings came after the drop, and nothing tells whether the window's mean has them.
@@ -308,11 +314,15 @@ class RolledRead:
             (Reason.ESTIMATED, is_used & is_estimated),
         ):
             request.caveats.add_within(reason, begins[marked], ends[marked], *within)
-        if request.lost is not None and (is_lost := (is_lost | lacks_deviation) & is_shown).any():
-            extremes = {name: columns[name][is_lost] for name in _EXTREMES if name in columns}
+        lacking = {name: lacks & is_shown for name, lacks in lacking.items() if (lacks & is_shown).any()}
+        is_lost = np.logical_or.reduce([is_lost & is_shown, *lacking.values()])
+        if request.lost is not None and is_lost.any():
+            extremes = {
+                name: columns[name][is_lost] for name in _EXTREMES if name in columns.keys() - lacking
+            }
             self._add_lost(request.lost, begins[is_lost], ends[is_lost], within, extremes)
-            if (lacks_deviation := lacks_deviation & is_shown).any():
-                since = self._deviations_from(part, ends[lacks_deviation].item(-1))
+            for name, lacks in lacking.items():
+                since = self._stored_from(part, name, ends[lacks].item(-1))
                 request.lost.works_from = max(request.lost.works_from, since)
         # A range may be read in several spans, and each window must count in only one.
         is_used &= (times >= span.start) & (times <= span.stop - 1)
@@ -327,6 +337,25 @@ class RolledRead:
         edges = [*changes(interrupts.cumsum()[is_used]).tolist(), rows.row_count]
         yield from (rows.part(slice(begin, end)) for begin, end in pairwise(edges))
 
+    def _gone_without_count(
+        self, part: Part, finer: Sequence[Part], begins: Times, ends: Times, remains: _Remains
+    ) -> Mask:
+        """Return which windows of the dropped time have no count, and lack readings although some remain.
+
+        That shows if the dropped time ends within a window, or if what remains does not reach its extremes.
+        """
+        is_doubtful = (begins < part.dropped_before) & (remains.counts > 0)
+        if is_doubtful.any():
+            is_doubtful &= part.lack("count", begins)
+        if not is_doubtful.any():
+            return is_doubtful
+        is_gone = part.dropped_before < ends
+        request = _Request(self._grid, _EXTREMES, Caveats(TIME_MIN, TIME_MAX, 0))
+        for name, kept in self._remains(part, finer, begins, ends, request).extremes.items():
+            column, is_known = self._column(part, name, begins)
+            is_gone |= is_known & (_EXTREMES[name](column, kept) != kept)
+        return is_gone & is_doubtful
+
     def _add_lost(
         self, lost: Lost, begins: Times, ends: Times, within: tuple[int, int], extremes: dict[str, Values]
     ) -> None:
@@ -339,9 +368,9 @@ class RolledRead:
         if ends.item(-1) - 1 > self._span.last:
             lost.whole_until = max(lost.whole_until, ends.item(-1))
 
-    def _deviations_from(self, part: Part, time: int) -> int:
-        """Return the start of a part's next window with a deviation, or else the time from which readings are kept."""
-        stored = part.stored(STDDEV_FIGURE)
+    def _stored_from(self, part: Part, statistic: str, time: int) -> int:
+        """Return the start of a part's next window with a statistic, or else the time from which readings are kept."""
+        stored = part.exact(statistic)
         return int(stored.first_from(time, 1).times.min(initial=self._end)) if stored else self._end
 
     def _times_in_chart(self, begins: Times, ends: Times) -> Times:
