@@ -63,25 +63,36 @@ class TimeType(click.ParamType[int]):
                 param,
                 ctx,
             )
-        # A script may have been written for UTC, and nobody would see that it changes another hour.
-        if (
-            zone is None
-            and lacks_zone(text)
-            and not (self._is_read_only or is_at_terminal() or is_machine_in_utc())
-        ):
-            self.fail(
-                f"{text!r} names no time zone, which a change needs without a terminal. Nothing was changed: write "
-                f"{with_offset(text, local_offset(text, None))} for local time, or {with_offset(text, timedelta())} "
-                "for UTC",
-                param,
-                ctx,
-            )
+        if zone is None and lacks_zone(text) and not self._is_read_only and (refusal := _zone_refusal(text)):
+            self.fail(refusal, param, ctx)
         return found
+
+
+def _zone_refusal(text: str) -> str:
+    """Return why a change may not leave the zone of a time to this machine, or "" if it may."""
+    if is_set_to_utc():
+        return ""
+    if is_machine_in_utc():
+        when, local = "on a machine without one", f"an offset, as in {with_offset(text, timedelta(hours=1))},"
+    elif is_at_terminal():
+        return ""
+    else:
+        # A script may have been written for UTC, and nobody would see that it changes another hour.
+        when, local = "without a terminal", with_offset(text, local_offset(text, None))
+    return (
+        f"{text!r} names no time zone, which a change needs {when}. Nothing was changed: write {local} for local "
+        f"time, or {with_offset(text, timedelta())} for UTC"
+    )
 
 
 def is_machine_in_utc() -> bool:
     """Return whether this machine's clocks show UTC all year."""
     return not (time.timezone or time.altzone)
+
+
+def is_set_to_utc() -> bool:
+    """Return whether local time is UTC because somebody has chosen it, and not for lack of a zone."""
+    return is_machine_in_utc() and bool(own_zone_name())
 
 
 def own_zone_name() -> str:

@@ -1,4 +1,4 @@
-"""Commands store the machine's time zone only if somebody has set one. The container image has none."""
+"""Commands change data by the machine's time zone only if somebody has set one. The container image has none."""
 
 from __future__ import annotations
 
@@ -69,3 +69,56 @@ def test_what_stores_no_new_zone_needs_none(
     ):
         result = raftberry(*command.split())
         assert result.status == 0, result.err
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "series delete meter total --yes --start 2026-01-20T08:00",
+        "write meter total 2 --time 2026-01-20T08:00",
+        "correction convert meter total --factor 2 --start 2026-01-20T08:00",
+    ],
+)
+@pytest.mark.parametrize("is_at_terminal", [False, True])
+@pytest.mark.parametrize("zone", ["", "Europe/Rom"])
+def test_a_change_takes_no_local_time_for_utc_without_a_zone(
+    raftberry: Raftberry,
+    node: ServedNode,
+    set_zone: SetZone,
+    monkeypatch: pytest.MonkeyPatch,
+    command: str,
+    zone: str,
+    is_at_terminal: bool,
+) -> None:
+    monkeypatch.setattr(time_options, "is_at_terminal", lambda: is_at_terminal)
+    node.store("meter", "total", {time.time_ns(): 1.0})
+    set_zone(zone)
+    before = list(node.node.operations)
+    result = raftberry(*command.split())
+    assert (result.status, "2026-01-20T08:00Z for UTC" in result.err) == (2, True)
+    assert node.node.operations == before
+    assert raftberry(*f"{command}+01:00".split()).status == 0
+
+
+def test_import_takes_no_local_times_for_utc_without_a_zone(
+    raftberry: Raftberry, node: ServedNode, set_zone: SetZone, tmp_path: Path
+) -> None:
+    file = tmp_path / "meter.csv"
+    file.write_text("time,total\n2026-01-20 08:00:00,1\n")
+    set_zone("")
+    before = list(node.node.operations)
+    result = raftberry("import", str(file), "--yes")
+    assert (result.status, "--timezone UTC" in result.err) == (1, True)
+    assert node.node.operations == before
+    set_zone("UTC")
+    assert raftberry("import", str(file), "--yes").status == 0
+
+
+def test_an_export_names_its_zone_on_a_machine_without_one(
+    raftberry: Raftberry, node: ServedNode, set_zone: SetZone, tmp_path: Path
+) -> None:
+    node.store("meter", "total", {1_768_896_000 * 10**9: 1.0})
+    file = tmp_path / "meter.csv"
+    set_zone("")
+    assert raftberry("export", str(file), "--sensor", "meter", "--metric", "total").status == 0
+    assert "08:00:00Z" in file.read_text()

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from appliance.cli.data.importing.options import parse_file_zone
 from appliance.cli.questions import ask, is_at_terminal
-from appliance.cli.time_options import is_machine_in_utc, own_zone_name
+from appliance.cli.time_options import is_set_to_utc, own_zone_name
 from appliance.errors import RaftberryError
 from appliance.tools.importer.table.stated_zone import ZoneDoubt
 from appliance.tools.importer.table.zones import Zone
@@ -14,7 +14,7 @@ from appliance.tools.importer.table.zones import Zone
 
 def open_doubt(doubts: Iterable[ZoneDoubt]) -> ZoneDoubt | None:
     """Return the first doubt that holds on this machine. In UTC, local time and UTC are the same."""
-    return next((doubt for doubt in doubts if not (doubt.is_unnamed and is_machine_in_utc())), None)
+    return next((doubt for doubt in doubts if not (doubt.is_unnamed and is_set_to_utc())), None)
 
 
 def ask_zone(file_name: str, doubt: ZoneDoubt) -> Zone:
@@ -22,7 +22,7 @@ def ask_zone(file_name: str, doubt: ZoneDoubt) -> Zone:
     if doubt.choices:
         place, offset = doubt.choices
         choices = {place: "a clock that follows summer time as there", offset: "one that does not"}
-    elif is_machine_in_utc() or not (own := own_zone_name()):
+    elif is_set_to_utc() or not (own := own_zone_name()):
         choices = {"ZONE": "local times, with a ZONE such as Europe/Rome or +01:00", "UTC": "times in UTC"}
     else:
         choices = {own: "this machine's local time", "UTC": "times in UTC"}
