@@ -164,7 +164,10 @@ def _advice_for_panels(lost: Lost) -> str:
     """Return what helps a range that moves with the clock, and so cannot use the times of a refusal."""
     if lost.works_from > TIME_MIN:
         return ""
-    return "; in a rolling panel, round the range to the roll-up's windows, as in now-30d/h, or use GROUP BY time"
+    return (
+        "; in a rolling panel, round the range to the roll-up's windows, as in now-30d/h for hours or now-30d/d for "
+        "days in the roll-up's time zone, or use GROUP BY time"
+    )
 
 
 def _touches_between(lost: Lost, ends: Integers, other_ends: Integers) -> Mask:

@@ -422,7 +422,7 @@ async def test_the_advice_for_a_rolling_panel_works(node: MemoryNode) -> None:
     panel = "SELECT mean(value) FROM m WHERE time >= {}ms and time <= now()"
     rolling, rounded = (panel.format((BEGIN + n * MINUTE_NS) // 10**6) for n in (70, 60))
     refusal = (await Server(node).ask(rolling)).json()["error"]
-    assert "now-30d/h" in refusal
+    assert "now-30d/h for hours or now-30d/d for days" in refusal
     assert "GROUP BY time" in refusal
     assert await select(node, rounded) == ([(BEGIN + HOUR_NS) // SECOND_NS, 47.5], [])
     assert (await select(node, f"{rolling} GROUP BY time(1d) fill(none)"))[0][1::2] == [71.5, 24.5]
