@@ -122,24 +122,24 @@ class Execution:
                 self._keep_losses(None, losses, rows)
             yield self._calculated(rows)
 
-    def lost(self, *, is_exact: bool) -> Iterable[tuple[int, Lost]]:
+    def lost(self, *, per_instant: bool) -> Iterable[tuple[int, Lost]]:
         """Return what the rows of some groups lack, because only roll-ups hold it. Call it after `rows`.
 
-        is_exact: plain rows tell it for each instant, and not for each window.
+        per_instant: plain rows tell it for each instant, and not for each window.
         """
         if self._plan.calls or self._counts_rows:
             return chain.from_iterable(losses.by_group.items() for losses in self._losses.values())
-        return self._lost_to_rows(self._plan.beside, self._span, is_exact=is_exact)
+        return self._lost_to_rows(self._plan.beside, self._span, per_instant=per_instant)
 
     def _lost_to_rows(
-        self, fields: Collection[Name], span: Span, *, is_exact: bool = False
+        self, fields: Collection[Name], span: Span, *, per_instant: bool = False
     ) -> Iterator[tuple[int, Lost]]:
         """Yield what the points of some fields lack, once their first batch has been read."""
         if self._workspace.scan.roll_ups is None:
             return
         for subquery in self._subqueries:
-            yield from subquery.lost(self.groups, is_exact=is_exact)
-        windows = EACH_INSTANT if is_exact else self.windows
+            yield from subquery.lost(self.groups, per_instant=per_instant)
+        windows = EACH_INSTANT if per_instant else self.windows
         yield from self._stored.lost_to_readings(fields, span, self.groups, windows)
 
     def _keep_losses(self, call: Call | None, losses: Losses, limited: Points) -> None:
@@ -325,7 +325,7 @@ class Execution:
         # A subquery or an inner function knows its losses only once it has run.
         batches = chain(iter(list(islice(batches, 1))), batches)
         if isinstance(inner := call.arguments[0], Name):
-            losses = Losses(EACH_INSTANT, self._lost_to_rows([inner], span, is_exact=True))
+            losses = Losses(EACH_INSTANT, self._lost_to_rows([inner], span, per_instant=True))
         else:
             losses = self._nested_losses[inner]
         if not losses.by_group:

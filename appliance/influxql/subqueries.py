@@ -33,7 +33,7 @@ class Inner(Protocol):
 
     def rows(self) -> Iterator[Points]: ...
 
-    def lost(self, *, is_exact: bool) -> Iterable[tuple[int, Lost]]: ...
+    def lost(self, *, per_instant: bool) -> Iterable[tuple[int, Lost]]: ...
 
 
 class Subquery:
@@ -78,9 +78,9 @@ class Subquery:
                 }
                 yield Points(outer[rows.groups], rows.times, values, beside)
 
-    def lost(self, groups: Groups, *, is_exact: bool) -> Iterator[tuple[int, Lost]]:
+    def lost(self, groups: Groups, *, per_instant: bool) -> Iterator[tuple[int, Lost]]:
         """Yield what the rows of the newest `batches` lack, with the outer group that lacks it."""
-        if self._newest is None or not (found := list(self._newest.lost(is_exact=is_exact))):
+        if self._newest is None or not (found := list(self._newest.lost(per_instant=per_instant))):
             return
         outer = self._newest.groups.within(groups)
         for group, lost in found:
