@@ -133,7 +133,9 @@ class Gate:
                 "by one of these, or set web.url"
             )
         is_read = request.method in ("GET", "HEAD") or path == "/query"
-        if not self._is_any_host_allowed and is_proxied(request.headers, is_read=is_read):
+        if not self._is_any_host_allowed and is_proxied(
+            request.scope["http_version"], request.headers, is_read=is_read
+        ):
             return 421, (
                 "this node has no tokens, and a proxy would let everybody read and write; set web.url to the proxy's "
                 "address, so that visitors must log in"

@@ -20,8 +20,12 @@ _VISITOR_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 """Grafana sends these too, for the browsers that it has admitted itself. It removes _PROXY_HEADERS."""
 
 
-def is_proxied(headers: Mapping[str, str], *, is_read: bool) -> bool:
-    """Return whether a request says that a proxy has passed it on. The names of `headers` are in lower case."""
+def is_proxied(http_version: str, headers: Mapping[str, str], *, is_read: bool) -> bool:
+    """Return whether a request shows that a proxy has passed it on. The names of `headers` are in lower case."""
+    # With nothing but `proxy_pass`, nginx adds no header, and replaces Host by the node's own address. It speaks
+    # HTTP/1.0 and yet asks to close the connection, which a program of that version need not do.
+    if http_version == "1.0" and headers.get("connection") == "close":
+        return True
     # Any visitor can claim to be Grafana, which only reads.
     is_grafana = is_read and headers.get("user-agent", "").startswith("Grafana/")
     return any(name in headers for name in _PROXY_HEADERS + (() if is_grafana else _VISITOR_HEADERS))

@@ -77,7 +77,8 @@ class PlainPosts:
         if minor_version == "1" and "host" not in headers:
             return None
         if not self._is_any_host_allowed and (
-            not _is_own_host(headers.get("host", "")) or is_proxied(headers, is_read=False)
+            not _is_own_host(headers.get("host", ""))
+            or is_proxied(f"1.{minor_version}", headers, is_read=False)
         ):
             return None
         connection = headers.get("connection", "keep-alive").lower()

@@ -85,6 +85,7 @@ async def echo(_: PostHead, body: bytes, _address: str) -> Response:
         (post(TOKEN, CLOSE, host="other.example"), 421),
         (post(TOKEN, CLOSE, host="["), 421),
         (post(TOKEN, CLOSE, "X-Forwarded-For: 192.168.1.20"), 421),
+        pytest.param(post(TOKEN, CLOSE).replace(b"HTTP/1.1", b"HTTP/1.0"), 421, id="a bare nginx"),
     ],
     ids=lambda one: one if isinstance(one, int) else "request",
 )
