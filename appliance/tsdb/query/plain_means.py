@@ -2,7 +2,8 @@
 
 Weights by time would give a burst's last sample the whole pause after it. A stream with rare pauses is left to the
 weights, and so are slow readings, which a few bursts would drown in a plain mean. A plain mean errs in turn if the rate
-follows the value. So where there are pauses, the mean without stalls (gaps/stalls.py) decides: the nearer one wins.
+follows the value. So unless stalls fill most of the window, the one that is nearer to the mean without them wins
+(gaps/stalls.py).
 
 Invariant: the choice depends on the readings in and next to the window, not on the range of the query. Any thread, one
 at a time.
@@ -155,7 +156,10 @@ class PlainMeans:
             means = np.where(is_own, known.sums[at] / known.counts[at], np.nan)
             stall_free = known.stall_free_areas[at] / known.stall_free_ns[at]
             # Summaries before format 3 give NaN. So they leave the plain mean, until the backfill has replaced them.
-            is_replaced &= ~(np.abs(held.means() - stall_free) < np.abs(means - stall_free))
+            is_weighted_nearer = np.abs(held.means() - stall_free) < np.abs(means - stall_free)
+            # Where stalls fill most of the time, a few readings that came alone can make up the mean without them.
+            is_stream = 2 * known.stall_free_ns[at] >= held.durations_ns
+            is_replaced &= ~(is_stream & is_weighted_nearer)
             durations_ns = np.where(is_replaced & np.isnan(means), 0, held.durations_ns)
             areas = np.where(durations_ns > 0, means * durations_ns, 0)
         return held._replace(

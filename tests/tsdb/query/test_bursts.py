@@ -538,3 +538,17 @@ def test_summaries_give_the_mean_without_stalls_of_their_readings(seed: int, mon
     assert found[-1] == pytest.approx(expected, rel=1e-10)
     node.query(replace(CHART, corrections=converted))
     assert found[-1] == pytest.approx(1 - 2 * expected, rel=1e-10)
+
+
+@pytest.mark.parametrize(
+    "offsets_us",
+    [
+        pytest.param([*range(0, 96_000, 1_000), 396_000], id="the last sample is late"),
+        pytest.param([index // 32 * 100_000 + index % 32 * 20 for index in range(129)], id="a FIFO of 32"),
+    ],
+)
+def test_bursts_whose_last_sample_comes_alone_get_the_plain_mean(offsets_us: list[int]) -> None:
+    times = (BEGIN + np.arange(600)[:, None] * 3 * SECOND_NS + np.array(offsets_us) * 1_000).ravel()
+    size = len(offsets_us)
+    node = stored(times, np.resize([*[1.0] * (size - 1), 1.0 + size], len(times)))
+    assert node.query(replace(CHART, step_ns=600 * SECOND_NS))[0].values.tolist() == pytest.approx([2] * 3)

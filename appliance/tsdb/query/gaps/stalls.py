@@ -22,7 +22,7 @@ the pause after the slowest bursts above it."""
 
 def are_stalls(before_ns: Lengths, intervals_ns: Lengths) -> Mask:
     """Return which intervals are stalls. before_ns: the interval before each, or 0 if there is none."""
-    are: Mask = (intervals_ns > STALL_FACTOR * before_ns) & (before_ns > 0)
+    are: Mask = (intervals_ns / STALL_FACTOR > before_ns) & (before_ns > 0)
     return are
 
 
