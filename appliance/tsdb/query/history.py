@@ -483,7 +483,8 @@ def filled_spans(
         for counted in rechunk(pieces, COMPARED_WINDOWS):
             ends = whole.window_ends(counted.times)
             others = (part.counted(counted.times.item(0), ends.item(-1) - 1) for part in preferred)
-            runs += filled_runs(counted, ends, windows.grid(), others, readings)
+            lacks_count = whole.lack("count", counted.times)
+            runs += filled_runs(counted, ends, lacks_count, windows.grid(), others, readings)
     return [range(max(run.start, whole.link.start), min(run.stop, whole.link.end)) for run in runs]
 
 

@@ -14,7 +14,7 @@ import numpy as np
 from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times
-from appliance.tsdb.format.summaries import Integers
+from appliance.tsdb.format.summaries import Integers, Mask
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.summaries.stand_ins import in_one_window
 from appliance.tsdb.query.windows import WindowGrid
@@ -40,25 +40,27 @@ def compared_span(readings: SeriesReader | None, brought: range, span: Span) -> 
 def filled_runs(
     counted: Columns,
     ends: Times,
+    lacks_count: Mask,
     grid: WindowGrid,
     preferred: Iterable[Iterator[Counted]],
     readings: SeriesReader | None,
 ) -> Iterator[range]:
     """Yield the runs of some windows of a grid that count more than the readings, and than each preferred roll-up.
 
-    Nothing else has readings within a run.
+    Nothing else has readings within a run. A window without a count may hold more than any roll-up shows, so it is
+    compared with the readings alone.
     """
-    begins, sources = counted.times, list(preferred)
+    begins, sources = counted.times, [(source, lacks_count) for source in preferred]
     first, last = begins.item(0), ends.item(-1) - 1
     if readings:
         # Fast path for a restored backup: one total needs only summaries, however narrow the windows are.
         is_unbroken = (ends[:-1] == begins[1:]).all()
         if is_unbroken and reading_count(readings, first, last) == counted.values.sum():
             return
-        sources.append(_of_readings(readings, grid, first, last))
+        sources.append((_of_readings(readings, grid, first, last), np.zeros_like(lacks_count)))
     is_needed = counted.values > 0
     follows_others = np.zeros(len(begins) + 1, np.bool_)
-    for source in sources:
+    for source, is_exempt in sources:
         # What overlaps several windows counts in each, so that weeks and months do not seem to fill each other's gaps.
         steps = np.zeros(len(begins) + 1, np.int64)
         for firsts, lasts, counts in source:
@@ -66,7 +68,7 @@ def filled_runs(
             np.add.at(steps, lows, counts)
             np.subtract.at(steps, highs, counts)
             follows_others[lows[lows == highs]] = True
-        is_needed &= steps.cumsum()[:-1] < counted.values
+        is_needed &= is_exempt | (steps.cumsum()[:-1] < counted.values)
         if not is_needed.any():
             return
     goes_on = is_needed[:-1] & is_needed[1:] & ~follows_others[1:-1]

@@ -340,17 +340,20 @@ class RolledRead:
     def _gone_without_count(
         self, part: Part, finer: Sequence[Part], begins: Times, ends: Times, remains: _Remains
     ) -> Mask:
-        """Return which windows of the dropped time have no count, and lack readings although some remain.
+        """Return which windows have no count, and lack readings although some remain.
 
-        That shows if the dropped time ends within a window, or if what remains does not reach its extremes.
+        That shows if the dropped time ends within a window, or if what remains does not reach its extremes. After the
+        dropped time, a window with kept readings is never used: it may hold a value that was overwritten since.
         """
-        is_doubtful = (begins < part.dropped_before) & (remains.counts > 0)
+        is_doubtful = remains.counts > 0
         if is_doubtful.any():
             is_doubtful &= part.lack("count", begins)
         if not is_doubtful.any():
             return is_doubtful
-        is_gone = part.dropped_before < ends
         request = _Request(self._grid, _EXTREMES, Caveats(TIME_MIN, TIME_MAX, 0))
+        is_dropped = begins < part.dropped_before
+        is_doubtful &= is_dropped | (self._remains(part, (), begins, ends, request).counts == 0)
+        is_gone = is_dropped & (part.dropped_before < ends)
         for name, kept in self._remains(part, finer, begins, ends, request).extremes.items():
             column, is_known = self._column(part, name, begins)
             is_gone |= is_known & (_EXTREMES[name](column, kept) != kept)
