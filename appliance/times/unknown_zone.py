@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
+from typing import Final
+
+_RULE: Final = re.compile(r"([A-Za-z]{3,}|<.+>)[+-]?\d")
 
 
 def is_unknown_zone(zone: str) -> bool:
@@ -11,6 +15,6 @@ def is_unknown_zone(zone: str) -> bool:
     if not name:
         return False
     # A POSIX rule such as GMT0 has an offset, and needs no file.
-    if name.endswith(("UTC", "GMT")) or any(character.isdigit() for character in name):
+    if name.endswith(("UTC", "GMT")) or _RULE.match(name):
         return False
     return not os.path.isfile(os.path.join(os.environ.get("TZDIR") or "/usr/share/zoneinfo", name))

@@ -33,7 +33,7 @@ def set_zone(tmp_path: Path) -> Iterator[SetZone]:
 
 
 @pytest.mark.parametrize("command", STORING)
-@pytest.mark.parametrize("zone", ["", ":/etc/no-localtime", "Europe/Rom"])
+@pytest.mark.parametrize("zone", ["", ":/etc/no-localtime", "Europe/Rom", "Etc/GMT+33"])
 def test_a_missing_or_unknown_zone_is_not_stored_as_utc(
     raftberry: Raftberry, node: ServedNode, set_zone: SetZone, command: str, zone: str
 ) -> None:
