@@ -27,6 +27,10 @@ _TEST_NUMBERS = itertools.count()
 if memory_below(Path(tempfile.gettempdir())):
     tempfile.tempdir = os.environ["TMPDIR"] = "/var/tmp"
 
+# Commands refuse local times on a machine without a zone, such as a minimal Debian.
+if not Path("/etc/localtime").exists():
+    os.environ.setdefault("TZ", "UTC")
+
 settings.register_profile(
     "checks", derandomize=True, deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]
 )
