@@ -23,7 +23,7 @@ from appliance.tsdb.encoding.columns import Columns, Times, concatenate
 from appliance.tsdb.format.summaries import Integers, Lengths, Mask, Summaries
 from appliance.tsdb.query.gaps.bursts import BURST_INTERVALS, ends_burst
 from appliance.tsdb.query.gaps.intervals import OUTAGE_FACTOR, STREAM_NS
-from appliance.tsdb.query.gaps.stalls import StallFreeWeights, within_rows
+from appliance.tsdb.query.gaps.stalls import StallFreeWeights, may_hide_stalls, within_rows
 from appliance.tsdb.query.held import Floats, Held
 from appliance.tsdb.query.pieces import changes
 from appliance.tsdb.query.series_reader import SeriesReader
@@ -155,7 +155,6 @@ class PlainMeans:
         with np.errstate(all="ignore"):
             means = np.where(is_own, known.sums[at] / known.counts[at], np.nan)
             stall_free = known.stall_free_areas[at] / known.stall_free_ns[at]
-            # Summaries before format 3 give NaN. So they leave the plain mean, until the backfill has replaced them.
             is_weighted_nearer = np.abs(held.means() - stall_free) < np.abs(means - stall_free)
             # Where stalls fill most of the time, a few readings that came alone can make up the mean without them.
             is_stream = 2 * known.stall_free_ns[at] >= held.durations_ns
@@ -351,8 +350,9 @@ def held_by_counts(means: Columns, counts: Columns, numbering: Numbering, weight
 def can_judge(rows: Summaries) -> Mask:
     """Return of which rows it is clear whether bursts fill them. The others must be decoded."""
     is_stream: Mask = rows.longest_ns < STREAM_NS
+    knows_stalls = ~may_hide_stalls(rows)
     if is_stream.all():
-        return is_stream
+        return knows_stalls
     means_ns = _mean_intervals_ns(rows)
     # Short bursts by a timer put one of the longest intervals among the first, and halve the mean interval at least.
     has_period = rows.opening_ns >= (1 - TIMER_JITTER) * rows.longest_ns
@@ -361,7 +361,7 @@ def can_judge(rows: Summaries) -> Mask:
     # Far slower than its bursts, a row has slow readings between them, or pauses that kept their weight.
     is_mixed = (rows.pause_ns > 0) & (means_ns >= BURST_INTERVALS * _paces_ns(rows)) & (means_ns < STREAM_NS)
     is_large = rows.valid_count + rows.nan_count >= JUDGED_READINGS
-    can: Mask = is_stream | (is_large & ~may_be_timed & ~is_mixed)
+    can: Mask = knows_stalls & (is_stream | (is_large & ~may_be_timed & ~is_mixed))
     return can
 
 

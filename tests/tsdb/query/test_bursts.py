@@ -20,7 +20,7 @@ from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.spec import Aggregation, QuerySpec, SeriesKind
 from tests.state.fakes import NOW, Cluster, seeds, write
 from tests.tsdb.compaction.test_summary_writer import counting_decoded, decoded_for_means, drop_before, settle
-from tests.tsdb.query.summaries.stores import are_summaries_right, without_summaries
+from tests.tsdb.query.summaries.stores import are_summaries_right, to_format, without_summaries
 from tests.tsdb.query.summaries.test_same_answers import answer_of, assert_same
 
 BEGIN = (NOW // DAY_NS - 40) * DAY_NS
@@ -486,10 +486,12 @@ def test_a_stream_that_changes_its_rate_keeps_its_weights(slow_hz, period_s, pau
     spec = replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS, step_ns=HOUR_NS)
     with counting_decoded() as counts:
         assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
-    # Only a summary in which the rate falls or rises far is decoded.
+    # The slowest streams have too few readings for a run of summaries.
     assert sum(counts) < len(times) / 3 or slow_hz < 25
     with without_summaries(node):
         assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
+    to_format(node, 2)
+    assert node.query(spec)[0].values.tolist() == pytest.approx([2.6], abs=0.01)
 
 
 def test_readings_at_random_times_keep_their_weights_if_their_rate_changes() -> None:
@@ -501,13 +503,16 @@ def test_readings_at_random_times_keep_their_weights_if_their_rate_changes() -> 
     assert found[0].values.tolist() == pytest.approx([2.6] * 9, abs=0.2)
 
 
-def test_a_stream_that_idles_at_one_reading_a_second_keeps_its_weights() -> None:
+@pytest.mark.parametrize("record_format", [1, 2, 3])
+def test_a_stream_that_idles_at_one_reading_a_second_keeps_its_weights(record_format: int) -> None:
     """It reads 9 at 100 Hz for 40 minutes, and then 1 with a single far outlier."""
     change = BEGIN + 2_400 * SECOND_NS
     times = np.append(np.arange(BEGIN, change, 10**7), np.arange(change, BEGIN + HOUR_NS + 1, SECOND_NS))
     values = np.where(times < change, 9.0, 1.0)
     values[1_000] = 3_609
-    found = stored(times, values).query(replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS))
+    node = stored(times, values)
+    to_format(node, record_format)
+    found = node.query(replace(CHART, start=BEGIN, end=BEGIN + HOUR_NS))
     assert found[0].values.tolist() == pytest.approx([(2 * 9 + 1) / 3 + 0.01])
 
 
@@ -552,3 +557,11 @@ def test_bursts_whose_last_sample_comes_alone_get_the_plain_mean(offsets_us: lis
     size = len(offsets_us)
     node = stored(times, np.resize([*[1.0] * (size - 1), 1.0 + size], len(times)))
     assert node.query(replace(CHART, step_ns=600 * SECOND_NS))[0].values.tolist() == pytest.approx([2] * 3)
+
+
+@pytest.mark.parametrize(("size", "period_s"), [(100, 2), (4_000, 4.5), (4_000, 10)])
+def test_bursts_get_the_plain_mean_from_summaries_without_stalls(size: int, period_s: float) -> None:
+    times = bursts(200_000, size, int(period_s * SECOND_NS))
+    node = stored(times, np.resize([*[1.0] * (size - 1), 1.0 + size], len(times)))
+    to_format(node, 2)
+    assert node.query(CHART)[0].values.tolist() == pytest.approx([2])

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from appliance.tsdb.format.summaries import Floats, Integers, Lengths, Mask, Summaries
+from appliance.tsdb.query.gaps.intervals import OUTAGE_FACTOR
 from appliance.tsdb.query.summaries.reading import Summarized
 
 STALL_FACTOR: Final = 2
@@ -27,7 +28,7 @@ def are_stalls(before_ns: Lengths, intervals_ns: Lengths) -> Mask:
 
 
 class Weighted(NamedTuple):
-    """The sums of value times nanoseconds, and of those nanoseconds. Both are NaN for a row of an older format."""
+    """The sums of value times nanoseconds, and of those nanoseconds."""
 
     areas: Floats
     durations_ns: Floats
@@ -47,7 +48,7 @@ class StallFreeWeights:
             last_values = np.where((rows.last_time == rows.end) & (rows.valid_count > 0), rows.last, np.nan)
             values = np.insert(values, at_rows - np.arange(len(at_rows)), last_values)
             before_ns = intervals_ns.copy()
-            before_ns[at_rows] = np.where(rows.begin < rows.end, rows.last_ns, intervals_ns[at_rows])
+            before_ns[at_rows] = np.where(rows.begin < rows.end, _last_ns(rows), intervals_ns[at_rows])
         values, self._newest_value = np.concatenate((self._newest_value, values[:-1])), values[-1:].copy()
         before_ns, self._before_newest_ns = (
             np.concatenate((self._before_newest_ns, before_ns[:-1])),
@@ -67,8 +68,23 @@ def within_rows(rows: Summaries, before_ns: Lengths) -> Weighted:
     begins_with_value = (rows.first_time == rows.begin) & (rows.valid_count > 0)
     first_stalls = begins_with_value & are_stalls(before_ns, rows.first_ns)
     first_stalled_ns = np.where(first_stalls, rows.first_ns - before_ns, 0).astype(np.float64)
-    stalled_ns = np.where(rows.lacks_stalls, np.nan, rows.stalled_ns + first_stalled_ns)
+    stalled_ns = np.maximum(rows.stalled_ns, 0) + first_stalled_ns
     held_ns = (rows.lengths_ns - rows.nan_ns).astype(np.float64)
     with np.errstate(all="ignore"):
         areas = rows.area - rows.stalled_area - rows.first * first_stalled_ns
-    return Weighted(np.where(rows.lacks_stalls, np.nan, areas), held_ns - stalled_ns)
+    return Weighted(areas, held_ns - stalled_ns)
+
+
+def may_hide_stalls(rows: Summaries) -> Mask:
+    """Return which rows of an older format must be decoded. The others are taken to have no stall."""
+    may_hide: Mask = rows.lacks_stalls & (rows.longest_ns / OUTAGE_FACTOR > _mean_intervals_ns(rows))
+    return may_hide
+
+
+def _last_ns(rows: Summaries) -> Lengths:
+    return np.where(rows.lacks_stalls, _mean_intervals_ns(rows), rows.last_ns)
+
+
+def _mean_intervals_ns(rows: Summaries) -> Lengths:
+    means: Lengths = rows.lengths_ns // np.maximum(rows.valid_count + rows.nan_count - 1, 1).view(np.uint64)
+    return means

@@ -25,7 +25,6 @@ from appliance.tsdb.format.summaries import format_of
 from appliance.tsdb.query import many, series_reader, silences
 from appliance.tsdb.query.aggregate import FROM_SUMMARIES, Aggregator
 from appliance.tsdb.query.gaps import bursts, reporting_intervals
-from appliance.tsdb.query.gaps.stalls import StallFreeWeights, Weighted
 from appliance.tsdb.query.plain_means import PlainMeans
 from appliance.tsdb.query.series_reader import OfflineSign
 from appliance.tsdb.query.spec import HELD_AGGREGATIONS, Aggregation, QuerySpec, SeriesKind
@@ -341,11 +340,6 @@ def test_answers_are_the_same_with_and_without_summaries(seed: int, monkeypatch:
         monkeypatch.setattr(silences, "can_judge", lambda rows: True)
         monkeypatch.setattr(PlainMeans, "applied", lambda _, held: held)
         monkeypatch.setattr(PlainMeans, "watching", lambda _, before, pieces: pieces)
-    elif seed % 4 == 2:
-        # Rows of older formats know no stalls, and so must choose as the readings would without them.
-        monkeypatch.setattr(
-            StallFreeWeights, "before_items", lambda _, __, ___, ns: Weighted(*np.full((2, len(ns)), np.nan))
-        )
     used = Counter()
     mixed = reading.SummarizedRead._mixed
 
