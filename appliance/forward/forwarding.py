@@ -19,6 +19,7 @@ from appliance import errors
 from appliance.forward.delivery import Lines, Outcome
 from appliance.forward.lines import DialectUnknown, LineFormat, Unfit
 from appliance.forward.marks import SeriesKey
+from appliance.forward.needed_windows import without_needless_windows
 from appliance.forward.outbox import Batch, Outbox
 from appliance.forward.pacing import REQUEST_S_MAX, LinkPace, SeriesPace
 from appliance.forward.position import GENERATIONS, Listing, Position
@@ -263,7 +264,7 @@ class Forwarding:
         outbox = self._outbox
         while not self._needs_dialect and (batch := self._next_batch()):
             try:
-                lines, left_out = self._lines(batch.readings)
+                lines, left_out = self._lines(without_needless_windows(self._source, batch.readings))
                 refused = self._refused.waiting.keys() & lines.keys()
                 samples = {key: self._samples(key, batch) for key in refused}
             except DialectUnknown:

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.forward.marks import SeriesKey, Span
-from appliance.names.roll_ups import is_roll_up
+from appliance.names.roll_ups import Width, is_roll_up
 from appliance.rpc.methods import GET_STATUS, QUERY, WATCH
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.calls.series import list_series
@@ -92,6 +92,23 @@ class Source:
             for readings in response.readings
             if (readings.sensor, readings.metric, response.text) == key
         )
+
+    def window_counts(
+        self, sensor: str, metric: str, width: Width, first: int, last: int
+    ) -> dict[int, float]:
+        """Count the readings of a series of numbers by window, as a roll-up does. Return the counts by their starts."""
+        request = _query(sensor, metric, first, last, with_text=False)
+        request.aggregations.append(_COUNT)
+        if isinstance(width, int):
+            request.step_nano = width
+        else:
+            request.step, request.time_zone = str(width.step), width.zone
+        counts: dict[int, float] = {}
+        for response in self._connection.stream(QUERY, request):
+            for readings in response.readings:
+                if (readings.sensor, readings.metric) == (sensor, metric):
+                    counts.update(zip(readings.time_unix_nano, numbers_of(readings), strict=True))
+        return counts
 
     def newest(self, key: SeriesKey, last: int = TIME_MAX) -> list[reading_pb2.Readings]:
         """Return the newest reading of a series up to the time `last`, if there is one."""

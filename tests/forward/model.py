@@ -91,6 +91,12 @@ class StateCalls(Source):
         self.fault()
         return len(self.stored(*key[:2], first, last).get(key, ()))
 
+    def window_counts(self, sensor, metric, width, first, last):
+        self.fault()
+        windows = self._node()[0].retention.policies.zones.windows_of(width)
+        times = self.stored(sensor, metric, first, last).get((sensor, metric, False), ())
+        return Counter(map(windows.begin_of, times))
+
     def newest(self, key, last=TIME_MAX):
         self.fault()
         pairs = list(self.stored(*key[:2], TIME_MIN, last).get(key, {}).items())

@@ -125,3 +125,30 @@ def test_totals_hold_from_a_site_to_the_centre_and_back(tmp_path: Path, form: tu
         spare.command("import", str(tmp_path / "back.csv"), "--yes")
         assert counts(site) == counts(centre) == counts(spare) == ["11"] * len(heads)
         assert exported(spare) == exported(site)
+
+
+def test_imported_windows_in_a_gap_reach_the_centre_through_another_site(tmp_path: Path) -> None:
+    nodes = site, region, centre = [
+        Node(name, tmp_path / name / "data") for name in ("site", "region", "centre")
+    ]
+
+    def counts(node: Node) -> list[str]:
+        rows = node.command("query", "*", "temp", "--aggregate", "count", "-o", "csv").stdout.splitlines()
+        return [row.rpartition(",")[2] for row in rows[1:]]
+
+    with site, region, centre:
+        for node in nodes:
+            node.serve()
+        auto_forward(site, "on", url_of(region), "--interval", "1s")
+        auto_forward(region, "on", url_of(centre), "--interval", "1s")
+        post(site, f"temp,sensor=a value=1 {THEN - DAY_NS}\ntemp,sensor=a value=1 {THEN + DAY_NS}")
+        wait_for("the readings", lambda: centre.command("export", status=None).stdout.count("\n") == 3)
+        windows = [
+            f"2023-11-14T22:00:00Z,{sensor},temp@1h.{figure},{value}"
+            for sensor in "ab"
+            for figure, value in (("min", 2.0), ("max", 2.0), ("mean", 2.0), ("count", 10))
+        ]
+        (tmp_path / "gap.csv").write_text("\n".join(["time,sensor,metric,value", *windows]))
+        site.command("import", str(tmp_path / "gap.csv"), "--yes")
+        wait_for("the windows", lambda: exported(centre) == exported(site))
+        assert counts(site) == counts(centre) == ["12", "10"]

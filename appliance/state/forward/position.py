@@ -97,7 +97,7 @@ class MarkedPosition:
             generation.add(added)
 
     def stored_from(self, start_ns: int) -> Marks:
-        """Return marks for the stored readings from a time on, and for the roll-ups of those that were dropped."""
+        """Return marks for the stored readings from a time on, and for the roll-ups of those that may be missing."""
         stats = self._series.stats
         columns = stats.array[:, : stats.count]
         has_readings = columns[KIND] > NO_KIND
@@ -110,8 +110,18 @@ class MarkedPosition:
             return stored
         named = named_rows(stats.keys, others)
         named = named.where(named.metrics.containing(b"@") & _matching(named.sensors, self.header.sensors))
-        rolled = roll_ups.before_readings(self._series, named, self._selects_metric, start_ns)
+        rolled = roll_ups.of_missing_readings(self._series, named, self._selects_metric, start_ns)
         return np.hstack((stored, rolled))
+
+    def add_brought(self, spans: roll_ups.WindowSpans) -> None:
+        """Mark the windows that an import or a site has written for selected series."""
+        if self._names_roll_ups:
+            return
+        selected = {name: span for name, span in spans.items() if self._selects(*name[:2])}
+        self.add(roll_ups.all_figures(self._series, selected))
+
+    def _selects(self, sensor: str, metric: str) -> bool:
+        return any(matcher(glob)(sensor) for glob in self.header.sensors) and self._selects_metric(metric)
 
     def _selects_metric(self, metric: str) -> bool:
         return any(matcher(glob)(metric) for glob in self.header.metrics)

@@ -1,4 +1,7 @@
-"""Finds the windows of roll-ups that a receiver gets in place of dropped readings. Loop thread only.
+"""Finds the windows of roll-ups that may stand for readings which a receiver lacks. Loop thread only.
+
+Those readings were dropped, or an import or a site has brought the windows. `apply` cannot tell whether the readings
+came too, so the forwarder compares the counts (forward/needed_windows.py).
 
 Anybody may write a series that is named like a roll-up, so a width may be 0, or longer than all time.
 """
@@ -10,21 +13,28 @@ from functools import cache
 
 import numpy as np
 
-from appliance.names.roll_ups import rolled_from, usual_ns
+from appliance.names.roll_ups import Width, rolled_from, usual_ns
 from appliance.state.forward.marks import FIRST, LAST, NO_MARKS, REF, Column, Marks
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
-from appliance.tsdb.encoding.series_keys import is_text_key, key_of, names_of
+from appliance.tsdb.encoding.series_keys import is_text_key, names_of
 from appliance.tsdb.series import stats
+from appliance.tsdb.series.limit import is_roll_up_key
 from appliance.tsdb.series.named_rows import NamedRows
+from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
+WindowSpans = dict[tuple[str, str, Width | None], Span]
+"""The times of a first and a last window, by the sensor, the source's metric and the width of their roll-up."""
 
-def before_readings(
+
+def of_missing_readings(
     table: SeriesTable, named: NamedRows, is_selected: Callable[[str], bool], start_ns: int
 ) -> Marks:
-    """Return marks for those of some series that are roll-ups, from a time on and up to their source's first reading.
+    """Return marks for those of some series that are roll-ups, from a time on, where their source may lack readings.
 
+    That is before its first reading, in its dropped time, and where windows were brought. Queries use no others either.
     is_selected: tests the metric of a source.
     """
 
@@ -33,18 +43,45 @@ def before_readings(
         source = rolled_from(metric)[0]
         return source, _width_ns(metric) if is_selected(source) else 0
 
-    array = table.stats.array
-    sources = list(map(parsed, named.metrics.decoded()))
-    widths = np.array([width for _, width in sources], np.int64)
-    keys = map(key_of, named.sensors.decoded(), (source for source, _ in sources))
-    source_rows = np.array([table.rows.get(key, -1) for key in keys], np.int64)
-    has_readings = (source_rows >= 0) & (array[stats.KIND, source_rows] > NO_KIND)
-    ends = np.where(has_readings, array[stats.FIRST_TIME, source_rows], TIME_MAX)
-    # The first window begins before the first reading even if none was dropped.
-    first_ends = np.minimum(array[stats.FIRST_TIME, named.rows], TIME_MAX - widths) + widths
-    has_dropped = (start_ns < ends) & (first_ends <= ends)
-    wanted = np.array([named.rows, widths, np.full(len(ends), start_ns), ends - 1])
-    return _windows(table, wanted[:, has_dropped])
+    wanted: list[tuple[int, int, int, int]] = []
+    for row, sensor, metric in zip(
+        named.rows.tolist(), named.sensors.decoded(), named.metrics.decoded(), strict=True
+    ):
+        source, width_ns = parsed(metric)
+        own = table.find(sensor, source)
+        end = max(own.first_time, own.dropped_before) if own and own.value_type is not None else TIME_MAX
+        # The first window begins before the first reading even if none was dropped.
+        has_dropped = min(Series(table.stats, row).first_time + width_ns, TIME_MAX) <= end
+        dropped = range(start_ns, end if has_dropped else start_ns)
+        brought = own.brought if own else stats.NOTHING_BROUGHT
+        spans = dropped, range(max(brought.start, dropped.stop, start_ns), brought.stop)
+        wanted += ((row, width_ns, span.start, span.stop - 1) for span in spans if span)
+    return _windows(table, wanted)
+
+
+def written_spans(table: SeriesTable, rows: Column, times: Column) -> WindowSpans:
+    """Return the span of each roll-up's windows among some readings."""
+    keys = table.stats.keys
+    is_window = np.isin(rows, [row for row in np.unique(rows).tolist() if is_roll_up_key(keys[row])])
+    order = np.lexsort((times[is_window], rows[is_window]))
+    rows, times = rows[is_window][order], times[is_window][order]
+    spans: WindowSpans = {}
+    for row, at, count in zip(*np.unique(rows, return_index=True, return_counts=True), strict=True):
+        sensor, metric = names_of(keys[row])
+        name, first, last = (sensor, *rolled_from(metric)), times.item(at), times.item(at + count - 1)
+        known = spans.get(name, Span(first, last))
+        spans[name] = Span(min(known.first, first), max(known.last, last))
+    return spans
+
+
+def all_figures(table: SeriesTable, spans: WindowSpans) -> Marks:
+    """Return marks for all figures of some windows, because a count decides on the others and may come after them."""
+    wanted = [
+        (roll_up.row, _width_ns(roll_up.metric), span.first, span.last)
+        for roll_up in table.roll_ups_of({(sensor, source) for sensor, source, _ in spans})
+        if (span := spans.get((roll_up.sensor, *rolled_from(roll_up.metric))))
+    ]
+    return _windows(table, wanted)
 
 
 def in_place_of(table: SeriesTable, dropped: Marks) -> Marks:
@@ -56,7 +93,7 @@ def in_place_of(table: SeriesTable, dropped: Marks) -> Marks:
         if not is_text_key(key)
         for roll_up in table.roll_ups_of({names_of(key)})
     ]
-    return _windows(table, np.array(wanted, np.int64).T) if wanted else NO_MARKS
+    return _windows(table, wanted)
 
 
 def _width_ns(metric: str) -> int:
@@ -64,9 +101,11 @@ def _width_ns(metric: str) -> int:
     return min(usual_ns(rolled_from(metric)[1] or 0), TIME_MAX)
 
 
-def _windows(table: SeriesTable, wanted: Column) -> Marks:
-    """Return marks for the windows that meet some spans. wanted: their rows, widths, first times and last times."""
-    rows, widths, firsts, lasts = wanted[:, wanted[1] > 0]
+def _windows(table: SeriesTable, wanted: list[tuple[int, int, int, int]]) -> Marks:
+    """Return marks for the windows that meet some spans. wanted: each row, width, first time and last time."""
+    if not (wanted := [one for one in wanted if one[1] > 0]):
+        return NO_MARKS
+    rows, widths, firsts, lasts = np.array(wanted, np.int64).T
     columns = table.stats.array[:, rows]
     firsts = np.maximum(np.maximum(firsts, TIME_MIN + (widths - 1)) - (widths - 1), columns[stats.FIRST_TIME])
     lasts = np.minimum(lasts, columns[stats.LAST_TIME])

@@ -19,7 +19,7 @@ from appliance.errors import ConditionFailed, CorruptData, InvalidArgument, NotF
 from appliance.forwarding import ForwardStatus
 from appliance.limits import FORWARD_COMMAND_POSITIONS_MAX, FORWARD_CONFIRMED_SERIES_MAX
 from appliance.names.globs import check_pattern
-from appliance.state.forward import marks
+from appliance.state.forward import marks, roll_ups
 from appliance.state.forward.marks import NO_MARKS, Column, Spans
 from appliance.state.forward.position import MarkedPosition
 from appliance.state.forward.records import PositionCapture, decode_positions
@@ -76,6 +76,12 @@ class MarkTable:
             if position.listener and index > position.listener.asked_index + LISTENER_ENTRIES_MAX:
                 position.listener = None
         self.fold()
+
+    def note_brought(self, rows: Column, times: Column) -> None:
+        """Mark the windows of roll-ups among the readings that an import or a site has written."""
+        if self._positions and (spans := roll_ups.written_spans(self.series, rows, times)):
+            for position in self._positions.values():
+                position.add_brought(spans)
 
     def before_removal(self, rows: Column, span: Span, reason: DropReason) -> None:
         if not self._positions:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import socket
 from collections.abc import Iterator
 from itertools import product
@@ -23,6 +24,7 @@ from appliance.ingest.influx.responses import VERSION
 from appliance.names.origins import FieldType, Origin
 from appliance.node.access.access import Everyone
 from appliance.state.forward.listing import add_marks
+from appliance.times.text import format_time
 from raftberry.v1 import reading_pb2
 from raftberry.v1.forward_marks_pb2 import AddMarksRequest, ForwardPosition
 from raftberry_grpc.connection import Connection
@@ -320,6 +322,74 @@ def test_roll_ups_are_sent_for_the_time_before_the_stored_readings(
         *(line("kitchen", roll_up, time) for roll_up in metrics for time in hours[:2]),
         *(line("gone", roll_up, time) for roll_up in metrics for time in hours),
     }
+
+
+FIGURES = ("count", "max", "mean", "min")
+
+
+@pytest.fixture
+def bring(raftberry: Raftberry, tmp_path):
+    """Return a function that imports hourly windows of some sensors, each figure with the same value."""
+
+    def bring(sensors, hours, value, figures=FIGURES, width="1h"):
+        rows = (
+            f"{format_time(THEN + hour * HOUR_NS)},{sensor},temperature@{width}.{figure},{value}\n"
+            for sensor, figure, hour in product(sensors, figures, hours)
+        )
+        (path := tmp_path / "windows.csv").write_text("time,sensor,metric,value\n" + "".join(rows))
+        assert raftberry("import", str(path), "--yes").status == 0
+
+    return bring
+
+
+def sent_windows(receiver) -> set[tuple[str, str, int]]:
+    """Return the sensor, the figure and the hour of each line of a roll-up."""
+    found = (re.fullmatch(r".*@.*\.(\w+),sensor=(\S+) \S+ (\d+)", sent) for sent in receiver.lines)
+    return {(match[2], match[1], (int(match[3]) - THEN) // HOUR_NS) for match in found if match}
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("metric", ["*", "temperature"])
+def test_imported_windows_are_sent_if_they_count_more_than_the_readings(
+    node, raftberry: Raftberry, receiver, bring, metric, is_new
+):
+    forward = ("forward", receiver.url, "--once", "--metric", metric, "--sensor", "k*")
+    write(node, "kitchen", "temperature", *(THEN + hour * HOUR_NS for hour in (0, 2, 4)))
+    write(node, "kitchen", "temperature", THEN + 1, THEN + 4 * HOUR_NS + 1)
+    if not is_new:
+        raftberry(*forward)
+    bring(["kitchen", "kiln", "other"], range(6), 2)
+    assert raftberry(*forward).status == 0
+    assert sent_windows(receiver) == {
+        *product(["kitchen"], FIGURES, (1, 2, 3, 5)),
+        *product(["kiln"], FIGURES, range(6)),
+    }
+    receiver.lines.clear()
+    raftberry(*forward)
+    assert not receiver.lines
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("width", ["1h", "1d-Europe.Rome"])
+def test_windows_that_came_with_their_readings_are_not_sent(
+    node, raftberry: Raftberry, receiver, bring, width, is_new
+):
+    if not is_new:
+        raftberry("forward", receiver.url, "--once")
+    midnights = (1, 25)
+    write(node, "kitchen", "temperature", *(THEN + hour * HOUR_NS + 1 for hour in midnights))
+    bring(["kitchen"], midnights, 1, width=width)
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert (len(receiver.lines), sent_windows(receiver)) == (2, set())
+
+
+def test_a_higher_count_sends_the_figures_that_came_before_it(node, raftberry: Raftberry, receiver, bring):
+    write(node, "kitchen", "temperature", THEN)
+    bring(["kitchen"], [0], 1)
+    raftberry("forward", receiver.url, "--once")
+    bring(["kitchen"], [0], 5, ["count"])
+    raftberry("forward", receiver.url, "--once")
+    assert sent_windows(receiver) == set(product(["kitchen"], FIGURES, [0]))
 
 
 def test_a_token_that_may_not_read_roll_ups_is_named(node, raftberry: Raftberry, receiver, monkeypatch):

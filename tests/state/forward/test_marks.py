@@ -26,6 +26,7 @@ from raftberry.v1.forward_marks_pb2 import (
     ListMarksRequest,
 )
 from raftberry.v1.forward_report_pb2 import ForwardConfirmation
+from tests.state.alarms.batches import Reading, write_batch
 from tests.state.fakes import NOW, Cluster, columns, seeds, write
 
 BIG = ForwardPosition(name="big")
@@ -127,6 +128,18 @@ def test_a_drop_copes_with_any_series_that_is_named_like_a_roll_up(width, first)
     begin(node)
     node.commit(drop_readings([("s", "m", 25)]))
     assert [mark[1] for mark in listed(node)] == ([first, 25] if first else [25])
+
+
+@pytest.mark.parametrize("writer", ["", "site:north"])
+def test_a_small_write_of_any_figure_is_marked_if_a_site_brings_it(writer):
+    node = Cluster()
+    node.commit(write([NOW], [1.0]), write([NOW], [1.0], "s", "m@1s.mean"))
+    begin(node)
+    node.commit(confirmation(node))
+    operation = write_batch(node.state, [Reading("s", "m@1s.mean", NOW + 10**9, 1.0)], by_ref=True)
+    operation.writer = writer
+    node.commit(operation)
+    assert [mark[2:] for mark in listed(node)] == ([(NOW + 10**9, 1)] if writer else [])
 
 
 def test_the_drops_of_an_operation_cut_the_marks_once_and_as_single_drops_do(monkeypatch):
