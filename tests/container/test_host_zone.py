@@ -32,7 +32,17 @@ def test_an_unknown_zone_gets_a_warning(start_with, variable, zone):
 
 @pytest.mark.parametrize(
     "zone",
-    ["", ":", "UTC", "UTC0", "<+00>0", "Africa/Abidjan", "Europe/London", ":/etc/localtime", "CET-1CEST"],
+    [
+        "",
+        ":",
+        "UTC",
+        "UTC0",
+        "<+00>0",
+        "Africa/Abidjan",
+        "Europe/London",
+        ":/usr/share/zoneinfo/UTC",
+        "CET-1CEST",
+    ],
 )
 def test_a_name_or_a_rule_that_works_gets_no_warning(start_with, zone):
     assert start_with(TZ=zone) == ""
