@@ -13,7 +13,7 @@ from tests.process.support.stored_data import Stored
 from tests.process.support.stored_lines import NAME, check_written_on
 
 DATA = ROOT / "tests" / "data"
-V0_9 = "41a2320"
+V0_9 = "e4ca8da"
 V0_8 = "ae32dc0"
 OLDER = ("eee7bda", "364952f", "3fe48d6", "9efb865", "7198891", "51028cb", "5270f80", "b0a9ced")
 
