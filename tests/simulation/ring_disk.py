@@ -278,7 +278,8 @@ def outcome(read: Callable[[], Result]) -> Result | CorruptData:
 
 def _entries(journal: Journal, recovered: RecoveredJournal) -> list[Entry] | str:
     found = outcome(lambda: journal.read(recovered.anchor.index + 1, count_max=ALL, bytes_max=ALL))
-    return str(found) if isinstance(found, CorruptData) else found
+    # A journal on LMDB remembers damage, and repeats its finding under this heading.
+    return str(found).removeprefix("old log: ") if isinstance(found, CorruptData) else found
 
 
 def _logical(recovered: RecoveredJournal | CorruptData) -> RecoveredJournal | str:

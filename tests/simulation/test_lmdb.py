@@ -88,6 +88,13 @@ def test_a_bit_that_flips_at_rest_flips_in_memory_and_in_lmdb(disk: LmdbDisk) ->
         disk.open()[0].recover()
 
 
+def test_damage_that_a_checkpoint_covers_is_the_same_at_each_read(disk: LmdbDisk) -> None:
+    journal, _ = disk.open()
+    journal.commit([Append((entry(2), entry(3), entry(4)))])
+    spoil_entry(disk, 2, disk.entries[2][:-1] + b"y")
+    assert disk.open()[0].recover(4).last == Position(4, 1)
+
+
 def test_later_commits_do_not_change_a_copy_of_a_card(disk: LmdbDisk) -> None:
     journal, _ = disk.open()
     journal.commit([Append((entry(2),))])
