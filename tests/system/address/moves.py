@@ -341,6 +341,8 @@ def test_the_last_node_passes_messages_on_and_acknowledges_none(
     holder = house.holder()
     other, last = (name for name in PIS if name != holder)
     promises.retain_another()
+    # A write needs only the two nodes that are to die. After a read, the last one has applied it too.
+    house.machines[last].sh("raftberry", "latest")
     began_s = time.time()
     house.cut_power(holder, other)
     wait_until("the last node holds the address", lambda: house.holders(house.address) == {last}, WAIT_S)
