@@ -49,7 +49,7 @@ class SummarySizes(Struct, frozen=True):
     """When summaries of blocks are written, and how large they are. Members may differ in these."""
 
     row_readings_min: int = 2_048
-    """The least readings of an average row: about a block's worth, so that summaries add about 1% to the store."""
+    """The least readings of an average row: about a block's worth, so that summaries add 1 to 2% to the store."""
 
     record_rows_max: int = 4_096
     """The most rows of a record: 250 KB. A late block rewrites one."""
