@@ -529,6 +529,11 @@ def test_back_returns_to_the_page_of_sensors_and_the_search_knows_of_hidden_devi
     expect(page.get_by_text("51 to 60 of 60 series")).to_be_visible()
     page.locator("tbody a").first.click()
     expect(page).to_have_title("Chart · Raftberry")
+    # The chart changes between Back and its `hashchange`, as when an answer arrives just then.
+    expect(page.get_by_role("region", name="rack M50")).to_be_visible()
+    page.get_by_role("button", name="Earlier").evaluate(
+        "(button) => addEventListener('popstate', () => button.click(), { once: true })"
+    )
     page.go_back()
     expect(page.get_by_text("51 to 60 of 60 series")).to_be_visible()
     call(page, "DeviceService/SetDevice", device="rack", hidden=True)

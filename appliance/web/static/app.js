@@ -4,7 +4,7 @@ import { Footer, Header, LostNode, NoMajority } from "./frame.js";
 import * as home from "./home/home.js";
 import { live } from "./live.js";
 import { followLoginLink, LOGIN_LINK, LoginPage } from "./login.js";
-import { keepPlace, returnToPlace } from "./places.js";
+import { claimAddress, keepPlace, returnToPlace } from "./places.js";
 import { stayConnected } from "./reconnect.js";
 import { isLocked, refreshSession } from "./session.js";
 import { LazyPage } from "./ui/parts.js";
@@ -61,6 +61,7 @@ const drawFrame = (name, page) =>
 
 /** Build the page of the address anew. */
 function show() {
+  claimAddress();
   if (location.hash !== SKIP_LINK) route = location.hash;
   const [given, query] = route.replace(/^#\/?/, "").split("?");
   const name = given || "home";
@@ -98,7 +99,8 @@ document.addEventListener("session", () => isStarting || showSession());
 addEventListener("hashchange", ({ oldURL }) => {
   if (LOGIN_LINK.test(location.hash)) return start();
   keepPlace(oldURL);
-  if (location.hash !== SKIP_LINK) show();
+  if (location.hash === SKIP_LINK) claimAddress();
+  else show();
   if (oldURL) returnToPlace(document.querySelector("main"));
 });
 start();

@@ -7,6 +7,7 @@ const FILLED_WITHIN_MS = 5000;
 /** @type {Map<string, number>} */
 const places = new Map();
 let followed = "";
+let ownHash = "";
 let stop = () => {};
 
 history.scrollRestoration = "manual";
@@ -14,6 +15,21 @@ document.addEventListener("click", ({ target }) => {
   followed = /** @type {Element} */ (target).closest("a")?.href ?? "";
 });
 for (const type of ["wheel", "pointerdown", "keydown"]) addEventListener(type, () => stop(), { passive: true });
+
+/** Note that the present entry of the history belongs to the page that is shown. */
+export function claimAddress() {
+  ownHash = location.hash;
+}
+
+/**
+ * Put a page's state into its address. After Back, a page lives on until `hashchange`, but the entry is another's.
+ * @param {string} address
+ */
+export function replaceAddress(address) {
+  if (location.hash !== ownHash) return;
+  history.replaceState(null, "", address);
+  claimAddress();
+}
 
 /** @param {string} url */
 export function keepPlace(url) {

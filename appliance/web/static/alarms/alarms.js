@@ -2,6 +2,7 @@
 
 import { get } from "../call.js";
 import { compareNames } from "../format.js";
+import { replaceAddress } from "../places.js";
 import { isOwner } from "../session.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, ErrorLine, OwnerNotice, toast } from "../ui/parts.js";
@@ -28,7 +29,7 @@ export default function AlarmsPage({ parameters }) {
   useLayoutEffect(() => {
     const [sensor, metric] = parameters.get("new")?.split("\n") ?? [];
     if (sensor === undefined) return;
-    history.replaceState(null, "", "#/alarms");
+    replaceAddress("#/alarms");
     editAlarm({ series: { sensor, metric } }).then(reload, (failure) => toast(failure.message, "bad"));
   }, []);
   const shared = { all: answer, onChange: reload };

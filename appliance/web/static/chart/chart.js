@@ -2,6 +2,7 @@
 
 import { get } from "../call.js";
 import { live } from "../live.js";
+import { replaceAddress } from "../places.js";
 import { chartLink, keyOf } from "../series.js";
 import { useAnswer, useListener } from "../ui/hooks.js";
 import { breakable, ErrorLine, toast } from "../ui/parts.js";
@@ -106,7 +107,7 @@ function Charts({ parameters, first }) {
   const address = addressOf(queryOf(names, view), names.length ? saved : undefined);
   const isReady = names.length > 0 && view.span > 0;
   useLayoutEffect(() => {
-    history.replaceState(null, "", address);
+    replaceAddress(address);
     if (names.length && !view.span) findRows(names).then((rows) => change(() => view.span || chooseSpan(view, rows)));
   }, [address]);
 

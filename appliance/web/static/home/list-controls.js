@@ -1,5 +1,6 @@
 // What Home and Sensors have around their lists: the search, and the buttons that turn pages.
 
+import { replaceAddress } from "../places.js";
 import { useListener } from "../ui/hooks.js";
 import { html, useLayoutEffect, useRef } from "../ui/preact.js";
 
@@ -14,7 +15,7 @@ export function useAddress(page, state) {
   const address = `#/${page}${kept.toString() && `?${kept}`}`;
   const shown = useRef(address);
   useLayoutEffect(() => {
-    if (shown.current !== address) history.replaceState(null, "", address);
+    if (shown.current !== address) replaceAddress(address);
     shown.current = address;
   }, [address]);
 }
