@@ -77,6 +77,8 @@ def test_a_node_finds_moved_readings_after_its_next_checkpoint() -> None:
     times = bursts(60_000, 500)
     with cluster(size=1) as made:
         leader = made.elect()
+        # The first checkpoint at a new feature level begins a backfill, which would move the blocks too early.
+        checkpoint(made, leader)
         for burst in np.split(times, len(times) // 500):
             values = np.random.default_rng(burst[0]).normal(size=len(burst)).round(3)
             leader.core.submit(write(burst, values), made.clock.now_ns + 10**10, lambda _: None)
