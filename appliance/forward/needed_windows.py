@@ -21,7 +21,7 @@ from raftberry.v1.reading_pb2 import Readings
 def without_needless_windows(source: Source, found: list[Readings]) -> list[Readings]:
     """Return the readings that are to be sent. A selection that names roll-ups gets all their windows."""
     # The figures of a roll-up mostly come together, and have the same times.
-    needless_of = cache(partial(_needless, source))
+    needless_of = cache(partial(_needless_starts, source))
     kept = []
     for readings in found:
         metric, width = rolled_from(readings.metric)
@@ -32,7 +32,9 @@ def without_needless_windows(source: Source, found: list[Readings]) -> list[Read
     return [readings for readings in kept if readings.time_unix_nano]
 
 
-def _needless(source: Source, sensor: str, metric: str, width: Width, first: int, last: int) -> set[int]:
+def _needless_starts(
+    source: Source, sensor: str, metric: str, width: Width, first: int, last: int
+) -> set[int]:
     """Return the starts of the windows, from `first` to `last`, that count no more readings than their series has."""
     # A window of the calendar may be longer than usual.
     until = min(last + 2 * usual_ns(width), TIME_MAX)

@@ -103,7 +103,7 @@ def _width_ns(metric: str) -> int:
 
 def _windows(table: SeriesTable, wanted: list[tuple[int, int, int, int]]) -> Marks:
     """Return marks for the windows that meet some spans. wanted: each row, width, first time and last time."""
-    if not (wanted := [one for one in wanted if one[1] > 0]):
+    if not (wanted := [(row, width, first, last) for row, width, first, last in wanted if width > 0]):
         return NO_MARKS
     rows, widths, firsts, lasts = np.array(wanted, np.int64).T
     columns = table.stats.array[:, rows]

@@ -76,15 +76,19 @@ def within_rows(rows: Summaries, before_ns: Lengths) -> Weighted:
 
 
 def may_hide_stalls(rows: Summaries) -> Mask:
-    """Return which rows of an older format must be decoded. The others are taken to have no stall."""
-    may_hide: Mask = rows.lacks_stalls & (rows.longest_ns / OUTAGE_FACTOR > _mean_intervals_ns(rows))
+    """Return which rows of an older format must be decoded. The others are taken to have no stall.
+
+    With STALL_FACTOR, nearly every row of a real stream would be decoded. The shorter stalls add little time.
+    """
+    may_hide: Mask = rows.lacks_stalls & (rows.longest_ns / OUTAGE_FACTOR > _gross_intervals_ns(rows))
     return may_hide
 
 
 def _last_ns(rows: Summaries) -> Lengths:
-    return np.where(rows.lacks_stalls, _mean_intervals_ns(rows), rows.last_ns)
+    return np.where(rows.lacks_stalls, _gross_intervals_ns(rows), rows.last_ns)
 
 
-def _mean_intervals_ns(rows: Summaries) -> Lengths:
+def _gross_intervals_ns(rows: Summaries) -> Lengths:
+    """Return each row's mean interval, with all its pauses."""
     means: Lengths = rows.lengths_ns // np.maximum(rows.valid_count + rows.nan_count - 1, 1).view(np.uint64)
     return means
