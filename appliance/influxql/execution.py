@@ -80,9 +80,9 @@ class Execution:
         self._has_one_selector = isinstance(only, Aggregate) and only.is_selector
         self._counts_rows = self._is_subquery and bool(statement.row_limit or statement.row_offset)
         self._losses: dict[Hashable, Losses] = {}
-        """What each function of the columns lacks, or under None what the limited rows of a plain subquery lack."""
+        """The losses of each function of the columns. None is the key of the limited rows of a plain subquery."""
         self._nested_losses: dict[Hashable, Losses] = {}
-        """What each function inside another one lacked when it was last computed."""
+        """The losses of each function inside another one, as of its last computation."""
         self._statistic_names = self._statistics_by_field()
         self._step_count = sum(
             len(node.operators) if isinstance(node, Operation) else isinstance(node, Call)

@@ -88,7 +88,7 @@ class Life:
         self.random.choices(list(weights), list(weights.values()))[0]()
 
     def upgrade(self) -> None:
-        """Once, leave the store without summaries or with those of an older format. Otherwise fill them in."""
+        """Remove the summaries or give them an older format, the first time. Otherwise fill them in."""
         if self._age and summary_keys(self.node):
             self._age(self.node)
             self._age = None
