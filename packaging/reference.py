@@ -37,7 +37,7 @@ This page lists the gRPC API. A sensor needs only [ReadingService](#readingservi
 [without .proto files](#by-reflection).
 
 [gRPC in other languages](../write/grpc.md) has whole programs, and
-[the table of rights](cluster.md#who-may-do-what) says which rights a call
+[the table of rights](security.md#who-may-do-what) says which rights a call
 needs. `script/generate` makes this page from [proto/](../../proto), so don't edit it here."""
 
 APPENDIX: Final = """\

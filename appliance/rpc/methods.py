@@ -235,7 +235,7 @@ LIST_TOKENS = Method(access.ListTokensRequest, access.ListTokensResponse, page=P
 REVOKE_TOKEN = Method(access.RevokeTokenRequest, access.RevokeTokenResponse, page=Page.OWNER)
 CREATE_INVITE = Method(access.CreateInviteRequest, access.CreateInviteResponse, page=Page.OWNER)
 
-# A joining machine proves inside the call that it has an invite; see docs/reference/cluster.md.
+# A joining machine proves inside the call that it has an invite; see docs/reference/security.md.
 GET_AUTHORITY = Method(join.GetAuthorityRequest, join.GetAuthorityResponse, Token.NONE)
 JOIN = Method(join.JoinRequest, join.JoinResponse, Token.NONE)
 

@@ -8,7 +8,7 @@
 Invariant: each file is written whole or not at all. Key and certificate are in one file, so a crash cannot separate
 them. New connections use the current `material`; existing connections keep theirs. Every member has the CA's key. It
 survives the loss of any member, each member renews its own certificate, and the key is in no log, snapshot or backup.
-docs/reference/cluster.md explains the drawback. Loop thread only, except for `material`, which gRPC's threads read.
+docs/reference/security.md explains the drawback. Loop thread only, except for `material`, which gRPC's threads read.
 """
 
 from __future__ import annotations
