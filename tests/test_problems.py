@@ -27,7 +27,7 @@ def test_the_dashboard_has_a_sentence_for_each_code():
 
 def test_the_manual_explains_exactly_the_codes_of_the_table():
     explanations = (ROOT / "docs/reference/problems.md").read_text("utf-8").partition("## Codes")[0]
-    cells = re.findall(r"\| ((?:`\w+`(?:, )?)+) \|$", explanations, re.MULTILINE)
+    cells = re.findall(r"\| ((?:`\w+`(?:, )?)+): [^|]+ \|$", explanations, re.MULTILINE)
     assert set(re.findall(r"\w+", " ".join(cells))) == set(PROBLEMS)
 
 
