@@ -41,6 +41,7 @@ QUANTITIES: Final = {
     "calls": Quantity("calls", "1/s", is_better_high=True),
     "writes": Quantity("writes", "1/s", is_better_high=True),
     "cpu-write": Quantity("CPU of all nodes per write", "µs"),
+    "flushes": Quantity("flushes of each node", "1/s"),
     "p50": Quantity("p50", "ms"),
     "p99": Quantity("p99", "ms"),
     "cpu": Quantity("CPU of all nodes per 100,000 readings", "s"),
@@ -83,6 +84,13 @@ class Figures(Struct):
             file=sys.stderr,
             flush=True,
         )
+
+    def without(self, system: str) -> Figures:
+        values = {
+            key: {name: one for name, one in found.items() if name != system}
+            for key, found in self.values.items()
+        }
+        return Figures(values, self.titles, self.failures)
 
     def fail(self, load: str, title: str, system: str, reason: str) -> None:
         """Record that a system failed under a load, or does not support it."""

@@ -8,7 +8,9 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parents[2] / "build" / "peers"
+TREE: Final = Path(__file__).resolve().parents[2]
+ROOT: Final = TREE / "build" / "peers"
+REQUIRE: Final = TREE / "packaging" / "scripts" / "require"
 
 PROGRAMS: Final = {
     "etcd": (("etcd-server",), "usr/bin/etcd"),
@@ -19,6 +21,9 @@ PROGRAMS: Final = {
     "redis": (("redis-server", "redis-tools", "libjemalloc2", "liblzf1"), "usr/bin/redis-server"),
 }
 """System -> Debian's packages (the first has the program's name), its program."""
+
+RELEASES: Final = {"etcd": "trixie"}
+"""The systems that come from a certain release of Debian. Debian 12 has only etcd 3.4."""
 
 
 def folder(system: str) -> Path:
@@ -39,6 +44,11 @@ def fetch(system: str) -> None:
     shutil.rmtree(place, ignore_errors=True)
     place.mkdir(parents=True)
     names, _ = PROGRAMS[system]
+    if release := RELEASES.get(system):
+        subprocess.run([REQUIRE, "mmdebstrap"], check=True)
+        options = ("--quiet", "--variant=extract", f"--include={','.join(names)}")
+        subprocess.run(["mmdebstrap", *options, release, place], check=True)
+        return
     subprocess.run(["apt-get", "-q", "download", *names], cwd=place, check=True, stdout=subprocess.DEVNULL)
     for archive in sorted(place.glob("*.deb")):
         subprocess.run(["dpkg-deb", "-x", archive, place], check=True)
@@ -52,7 +62,9 @@ def libraries(system: str) -> str:
 
 
 def version(system: str) -> str:
-    """Return Debian's version of the package that has the program."""
+    """Return Debian's version of the package that has the program, or the program's own if apt does not know it."""
+    if system in RELEASES:
+        return subprocess.check_output([program(system), "--version"], text=True).splitlines()[0].split()[-1]
     name = PROGRAMS[system][0][0] if system in PROGRAMS else system
     done = subprocess.run(["apt-cache", "policy", name], capture_output=True, text=True, check=True)
     return next(line.split()[1] for line in done.stdout.splitlines() if "Candidate:" in line)

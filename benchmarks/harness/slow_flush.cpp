@@ -2,7 +2,9 @@
 //
 // A seccomp filter holds each flush until a second process lets it go on. Unlike LD_PRELOAD, that works for Go's raw
 // system calls, and unlike strace it leaves all other calls at full speed. The command keeps this process id.
+// If FLUSH_LOG names a file, the id of each flushing thread is appended to it.
 #include <err.h>
+#include <fcntl.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <poll.h>
@@ -15,6 +17,7 @@
 
 #include <chrono>
 #include <cstddef>
+#include <cstdlib>
 #include <random>
 #include <thread>
 #include <vector>
@@ -57,10 +60,13 @@ int hold_flushes() {
 // Lets one flush go on at a time, as a disk does, until the command has ended.
 void delay_flushes(int flushes, int command, std::uniform_real_distribution<> delay_ms) {
   std::minstd_rand random(std::random_device{}());
+  const char* log_path = std::getenv("FLUSH_LOG");
+  const int log = open(log_path ? log_path : "/dev/null", O_WRONLY | O_APPEND);
   pollfd watched[] = {{flushes, POLLIN, 0}, {command, POLLIN, 0}};
   while (poll(watched, std::size(watched), -1) > 0 && !watched[1].revents) {
     seccomp_notif flush{};
     if (ioctl(flushes, SECCOMP_IOCTL_NOTIF_RECV, &flush) < 0) continue;
+    if (write(log, &flush.pid, sizeof flush.pid) < 0) warn("FLUSH_LOG");
     std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(delay_ms(random)));
     seccomp_notif_resp go_on{flush.id, 0, 0, SECCOMP_USER_NOTIF_FLAG_CONTINUE};
     ioctl(flushes, SECCOMP_IOCTL_NOTIF_SEND, &go_on);

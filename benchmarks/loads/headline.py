@@ -3,9 +3,9 @@
     script/benchmark headline --against COMMIT [--rounds N] [--source]  measure, in a quarter of an hour
     script/benchmark headline --publish                                 put the last run into the pages
 
-Sensors write in loops, by calls as the SDK does and by streams, and once a second. They and single readings are
-measured on this disk, and with flushes of 3 to 10 ms. Bulk and the usual house show that a gain for sensors has cost
-nothing elsewhere. The clusters run at once, and take short turns.
+Sensors write in loops, by calls as the SDK does and by streams, and once a second. They are measured with flushes of
+3 to 10 ms, and most of them on this disk too. Single readings, bulk and the usual house show that a gain for sensors
+has cost nothing elsewhere. The clusters run at once, and take short turns.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ MESSAGES_S: Final = 2
 FLEET_S: Final = 6
 
 SENSOR_LOADS: Final = {
-    FAST_DISK: (*writing.MESSAGES, writing.STREAMED_MESSAGES, writing.PACED_MESSAGES),
-    SLOW_DISK: (*writing.MESSAGES, writing.STREAMED_MESSAGES),
+    FAST_DISK: (*writing.MESSAGES, writing.STREAMED_MESSAGES),
+    SLOW_DISK: (*writing.FEW_MESSAGES, *writing.MESSAGES, writing.STREAMED_MESSAGES, writing.PACED_MESSAGES),
 }
-BARE_LOADS: Final = {FAST_DISK: (writing.UNARY[0], writing.BULK[0]), SLOW_DISK: (writing.UNARY[0],)}
+BARE_LOADS: Final = {FAST_DISK: (writing.UNARY[0], writing.BULK[0]), SLOW_DISK: ()}
 ONCE_LOADS: Final = {FAST_DISK: (), SLOW_DISK: (writing.FLEET,)}
 """These have one round, because their sensors take long to connect."""
 

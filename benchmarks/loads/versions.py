@@ -37,8 +37,8 @@ from msgspec.structs import replace
 from benchmarks.harness import machine, packages
 from benchmarks.harness.addresses import with_tls
 from benchmarks.harness.checkouts import add_source_option, programs_of
-from benchmarks.harness.client import PROGRAM
 from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures
+from benchmarks.harness.flushes import slow_flushes
 from benchmarks.harness.installed import enter_own_network
 from benchmarks.loads import broker, everyday_jobs, failing, keeping, reading, writing
 from benchmarks.loads.house import Step, take_steps, usual_house
@@ -50,7 +50,7 @@ from tests.process.support.nodes import ROOT, Program
 
 DISKS: Final = {
     FAST_DISK: (),
-    SLOW_DISK: (str(PROGRAM.with_name("slow_flush")), "3", "10"),
+    SLOW_DISK: slow_flushes(3, 10),
 }
 """The prefix of a node's command for each kind of disk."""
 

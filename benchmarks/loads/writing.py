@@ -15,6 +15,7 @@ from msgspec import Struct
 from benchmarks.harness import machine
 from benchmarks.harness.client import ClientFailed, Load, Result
 from benchmarks.harness.figures import Figures
+from benchmarks.harness.flushes import flush_count
 from benchmarks.systems import System
 
 
@@ -84,6 +85,7 @@ def sensors(kind: str, count: int, how: str, *, is_stream: bool = False, every_m
 
 
 MESSAGES: Final = tuple(sensors("messages", count, "with the SDK's message") for count in (300, 1000))
+FEW_MESSAGES: Final = tuple(sensors("messages", count, "with the SDK's message") for count in (1, 16))
 STREAMED_MESSAGES: Final = sensors("streamed", 300, "with a stream each", is_stream=True)
 PACED_MESSAGES: Final = sensors("paced", 300, "that write once a second", every_ms=1_000)
 FLEET: Final = sensors("paced", 5_400, "that write once a second", every_ms=1_000)
@@ -161,12 +163,14 @@ def measure(
         sensor.wait_for("ready")
     os.sync()
     device = machine.device_bytes_written(folder)
+    flushes_before = flush_count(system.pids())
     before = machine.usages(system.pids())
     if sensor is not None:
         sensor.go_on()
     client.go_on()
     client.wait_for("written")
     after = machine.usages(system.pids())
+    flushes = flush_count(system.pids()) - flushes_before
     os.sync()
     device_after = machine.device_bytes_written(folder)
     client.go_on()
@@ -184,6 +188,8 @@ def measure(
     else:
         note("rate", result["per_second"])
         note("cpu", cpu_s / result["readings"] * 100_000)
+    if flushes:
+        note("flushes", flushes / len(system.pids()) * result["per_second"] / result["readings"])
     note("p50", result["p50_ms"])
     note("p99", result["p99_ms"])
     if device is not None and device_after is not None:

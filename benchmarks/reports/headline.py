@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from appliance.util.plural import counted
 from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures, Key
 from benchmarks.reports import charts, markdown
 from benchmarks.reports import publish as pages
@@ -14,15 +15,20 @@ PAGES: Final = (pages.PAGE, pages.FULL)
 
 PICTURE: Final = "![Messages of sensors per second](../docs/pictures/performance-sensors.svg)"
 
+PACED: Final = f"paced-300, {SLOW_DISK}"
+
 SHORT: Final[dict[Key, str]] = {
-    (f"messages-300, {SLOW_DISK}", "writes"): "300 sensors, a Pi's slow flushes: messages per second",
+    (f"messages-1, {SLOW_DISK}", "writes"): "One sensor, a Pi's slow flushes: messages per second",
+    (f"messages-16, {SLOW_DISK}", "writes"): "16 sensors, slow flushes: messages per second",
+    (f"messages-300, {SLOW_DISK}", "writes"): "300 sensors, slow flushes: messages per second",
     (f"messages-1000, {SLOW_DISK}", "writes"): "1,000 sensors, slow flushes: messages per second",
-    (f"messages-300, {FAST_DISK}", "writes"): "300 sensors, a PC's disk: messages per second",
-    (f"messages-300, {FAST_DISK}", "cpu-write"): "- CPU of all nodes per message, µs",
-    (f"streamed-300, {FAST_DISK}", "writes"): "300 sensors by streams, a PC's disk: messages per second",
-    (f"paced-300, {FAST_DISK}", "cpu-write"): "300 sensors that write once a second: CPU per message, µs",
+    (PACED, "flushes"): "300 sensors that write once a second, slow flushes: flushes of each disk per second",
+    (PACED, "p50"): "- median time to the answer, ms",
+    (PACED, "p99"): "- 99th percentile, ms",
+    (PACED, "cpu-write"): "- CPU of all nodes per message, µs",
     (f"paced-5400, {SLOW_DISK}", "writes"): "Sensors served each second, of 5,400, with slow flushes",
-    (f"unary-1, {SLOW_DISK}", "rate"): "One client, slow flushes: single readings per second",
+    (f"messages-300, {FAST_DISK}", "writes"): "300 sensors, a PC's disk: messages per second",
+    (f"streamed-300, {FAST_DISK}", "writes"): "- by streams",
     (f"unary-1, {FAST_DISK}", "rate"): "One client, a PC's disk: single readings per second",
     (f"bulk, {FAST_DISK}", "rate"): "Bulk, a PC's disk: readings per second",
 }
@@ -30,10 +36,10 @@ SHORT: Final[dict[Key, str]] = {
 FULL: Final[dict[Key, str]] = {
     **{
         (f"messages-{count}, {disk}", quantity): title
-        for disk in (SLOW_DISK, FAST_DISK)
-        for count in (300, 1000)
+        for disk, counts in ((SLOW_DISK, (1, 16, 300, 1000)), (FAST_DISK, (300, 1000)))
+        for count in counts
         for quantity, title in (
-            ("writes", f"{count:,} sensors, {disk}: messages per second"),
+            ("writes", f"{counted(count, 'sensor', 'sensors', spec=',')}, {disk}: messages per second"),
             ("cpu-write", "- CPU of all nodes per message, µs"),
         )
     },
@@ -46,23 +52,24 @@ FULL: Final[dict[Key, str]] = {
         )
     },
     **{
-        (f"paced-{count}, {disk}", quantity): title
-        for count, disk in ((300, FAST_DISK), (5400, SLOW_DISK))
+        (f"paced-{count}, {SLOW_DISK}", quantity): title
+        for count in (300, 5400)
         for quantity, title in (
-            ("writes", f"{count:,} sensors that write once a second, {disk}: sensors served each second"),
+            (
+                "writes",
+                f"{count:,} sensors that write once a second, {SLOW_DISK}: sensors served each second",
+            ),
             ("cpu-write", "- CPU of all nodes per message, µs"),
+            ("flushes", "- flushes of each disk per second"),
+            ("p50", "- median time to the answer, ms"),
             ("p99", "- 99th percentile of the time to the answer, ms"),
         )
     },
     **{
-        (f"{load}, {disk}", quantity): title
-        for load, name, disks in (
-            ("unary-1", "One bare reading, 1 client", (SLOW_DISK, FAST_DISK)),
-            ("bulk", "Bulk", (FAST_DISK,)),
-        )
-        for disk in disks
+        (f"{load}, {FAST_DISK}", quantity): title
+        for load, name in (("unary-1", "One bare reading, 1 client"), ("bulk", "Bulk"))
         for quantity, title in (
-            ("rate", f"{name}, {disk}: readings per second"),
+            ("rate", f"{name}, {FAST_DISK}: readings per second"),
             ("cpu", "- CPU of all nodes per 100,000 readings, s"),
         )
     },
@@ -95,8 +102,8 @@ def parts(run: Mapping[str, Any], figures: Figures) -> dict[str, str]:
     rounds = max(len(values.get(OURS, ())) for values in beside_etcd.values.values())
     machine = run["machine"].partition(",")[0]
     method = (
-        f"These are medians of {rounds} rounds, with their ranges. Three nodes with TLS share one machine: "
-        f"{machine}."
+        f"These are medians of {rounds} rounds of `script/benchmark headline`, with their ranges, beside etcd "
+        f"{run['versions']['etcd']}. Three nodes with TLS share one machine: {machine}."
     )
     return {
         "headline": f"{markdown.summary(beside_etcd, SHORT)}\n\n{method}",

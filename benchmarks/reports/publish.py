@@ -54,11 +54,9 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
     """Return the text for each marked part of the pages."""
     return {
         "setting": setting(slices),
-        # With ranges, six rivals do not fit the width of the guide.
-        **{
-            name: markdown.summary(figures, rows, has_ranges=name != "rivals")
-            for name, rows in markdown.SUMMARIES.items()
-        },
+        **{name: markdown.summary(figures, rows) for name, rows in markdown.SUMMARIES.items()},
+        # With ranges, the rivals do not fit the width of the guide. It has a table of its own for etcd.
+        "rivals": markdown.summary(figures.without("etcd"), markdown.SUMMARIES["rivals"], has_ranges=False),
         "panels": markdown.panel_table(figures),
         "goals": markdown.goal_table(goals.judge(figures)),
         "shapes": shape_table(figures),

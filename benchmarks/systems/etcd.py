@@ -1,4 +1,4 @@
-"""Three `etcd`, with the defaults of Debian's 3.4 or with another election timeout."""
+"""Three `etcd`, with the defaults of Debian 13's 3.5 or with another election timeout."""
 
 from __future__ import annotations
 

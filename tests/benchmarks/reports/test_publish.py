@@ -69,7 +69,7 @@ def test_the_headline_leads_with_sensors_on_slow_disks_and_names_ranges_and_the_
     texts = headline.parts(slice_of(sensor_figures()), sensor_figures())
     head, _, first, *_, method = texts["headline"].splitlines()
     assert head == "|  | Raftberry | etcd |"
-    assert first.startswith("| 300 sensors, a Pi's slow flushes")
+    assert first.startswith("| One sensor, a Pi's slow flushes")
     assert first.endswith("| 600 (300 to 900) | 800 (400 to 1,200) |")
     assert "3 rounds" in method
     assert "2 x Card" in method
