@@ -305,8 +305,9 @@ export const PROGRAMS = {
     rights: { read: ["*"] },
     steps: ({ secret, url, isEncrypted, certificate }) => [
       "Open Connections, Data sources, Add new data source, and choose InfluxDB.",
-      choice("Query language", "InfluxQL"),
       value("URL", url),
+      choice("Product", "InfluxDB OSS 1.x, if the form asks for one"),
+      choice("Query language", "InfluxQL"),
       isEncrypted && choice("With CA Cert", "on"),
       isEncrypted && value("CA Cert", certificate),
       value("Database", DATABASE),
