@@ -17,6 +17,7 @@ import pytest
 
 from appliance.cli.main import COMMANDS
 from appliance.config.load import SECTIONS, load
+from tests.mounts import mount_namespace
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGING = ROOT / "packaging"
@@ -136,7 +137,7 @@ def test_a_version_that_cannot_read_the_data_is_refused(
 
 
 @pytest.mark.slow
-def test_purge_empties_a_disk_that_is_mounted_for_the_readings() -> None:
+def test_purge_empties_a_disk_that_is_mounted_for_the_readings(tmp_path: Path) -> None:
     """The script removes fixed paths, so it runs in its own mount namespace."""
     steps = """
         mount -t tmpfs none /etc
@@ -149,7 +150,7 @@ def test_purge_empties_a_disk_that_is_mounted_for_the_readings() -> None:
     """
     script = (PACKAGING / "debian/raftberry.postrm").read_text()
     done = subprocess.run(
-        ["unshare", "--user", "--map-root-user", "--mount", "sh", "-euc", steps, "steps", script],
+        [*mount_namespace(tmp_path), "sh", "-euc", steps, "steps", script],
         capture_output=True,
         text=True,
         check=False,

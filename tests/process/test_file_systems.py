@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import random
 import subprocess
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from appliance.limits import MIB
+from tests.mounts import require_mounts
 from tests.process.support.client import values_of, write
 from tests.process.support.logins import fetch, store_lines
 from tests.process.support.nodes import Node
@@ -22,11 +24,17 @@ def node_on(steps: str, folder: Path) -> Node:
     return Node("pi", folder / "disk", prefix=prefix)
 
 
-def require_mounts(folder: Path) -> None:
-    probe = ["unshare", "--mount", "mount", "-t", "tmpfs", "tmpfs", str(folder)]
-    done = subprocess.run(probe, capture_output=True, check=False)
-    if done.returncode:
-        pytest.skip(f"it needs root, for mounts in a namespace of its own: {done.stderr!r}")
+def data_of(node: Node) -> Path:
+    """Return the path by which other mount namespaces see a node's data directory."""
+    return Path(f"/proc/{node.pid}/root{node.data}")
+
+
+def fill(disk: Path, size_bytes: int) -> None:
+    """Take every free byte of a file system, but only if it has this size: any other may be the machine's own."""
+    figures = os.statvfs(disk)
+    assert figures.f_blocks * figures.f_frsize == size_bytes, f"{disk} is not the test's disk"
+    with pytest.raises(OSError, match="No space"):
+        (disk / "other").write_bytes(bytes(size_bytes))
 
 
 def test_a_node_in_memory_says_so_and_takes_writes(tmp_path: Path) -> None:
@@ -52,8 +60,7 @@ def test_a_node_stops_in_order_on_a_disk_without_a_free_byte(tmp_path: Path) -> 
     with node_on("mount -t tmpfs -o size=300M tmpfs disk", tmp_path) as node:
         node.serve()
         node.command("write", "hall", "temperature", "21.5")
-        fill = ["nsenter", "--mount", f"--target={node.pid}", "cp", "/dev/zero", str(tmp_path / "disk/other")]
-        assert b"No space" in subprocess.run(fill, capture_output=True, check=False).stderr
+        fill(data_of(node), 300 * MIB)
         node.wait_problem("the disk has 0 MiB free")
         assert node.terminate() == 0
 
@@ -98,7 +105,7 @@ def test_a_store_on_a_small_btrfs_disk_keeps_its_size_and_overwrites_in_place(tm
     rng = random.Random(1)
     with node:
         node.serve()
-        disk = Path(f"/proc/{node.pid}/root{node.data}")
+        disk = data_of(node)
         for turn in range(20):
             lines = "".join(
                 f'diary{rng.randrange(3)} note="{base64.b64encode(rng.randbytes(750)).decode()}" '

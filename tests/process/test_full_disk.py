@@ -11,8 +11,8 @@ import pytest
 
 from appliance.storage.lmdb_files import CheckDepth
 from appliance.storage.lock import DirectoryLock
+from tests.mounts import require_mounts
 from tests.process.support.nodes import Node, Program
-from tests.process.test_file_systems import require_mounts
 
 COMMIT = """
 import sys

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.mounts import require_mounts
 from tests.process.support.client import write
 from tests.process.support.membership import wait_rebuilt
 from tests.process.support.nodes import Cluster, Program, wait_for
-from tests.process.test_file_systems import require_mounts
 
 SETTINGS = {
     "RAFTBERRY_STORAGE__DISK_FREE_MIN": "1MiB",
@@ -31,7 +31,8 @@ def small_disk(tmp_path: Path) -> Iterator[tuple[str, ...]]:
     words = ["unshare", "--mount", "sh", "-ec", steps, tmp_path / "n3"]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout.readline()
-        yield "nsenter", "--mount", f"--target={holder.pid}", "--wd"
+        # Without --root, the command would leave a chroot, and miss the disk.
+        yield "nsenter", "--mount", "--root", f"--target={holder.pid}", "--wd"
 
 
 def write_megabytes(cluster: Cluster, metric: str, count: int) -> None:
@@ -64,6 +65,8 @@ def test_a_node_without_room_for_a_snapshot_keeps_its_store_and_names_the_way_ou
         write_megabytes(cluster, "force", 20)
         assert "snapshot" not in small.problems()
         other = small.data / "other"
+        # Any other disk than the small one may be the machine's own.
+        shell(f"test $(df --output=size -m {small.data} | tail -n 1) -eq 100")
         shell(f"fallocate -l $(($(df --output=avail -k {small.data} | tail -n 1) - 14000))KiB {other}")
         old_id = small.wait_problem("a snapshot no longer fits on this disk").member_id
 
