@@ -12,6 +12,7 @@ from typing import Final
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, deadline_ns
 from appliance.api.change_log import log_key_change, peer_of_call
+from appliance.api.lock_attempts import LockAttempts
 from appliance.errors import NotApplied, PermissionDenied
 from appliance.node.access.access import Caller
 from appliance.node.standby import AnyNode
@@ -31,6 +32,7 @@ LINES_MAX: Final = 5_000
 class KeyChanges:
     def __init__(self, node: AnyNode) -> None:
         self._node = node
+        self._lock_attempts = LockAttempts(node)
         self._logged_ns: OrderedDict[tuple[str, str], int] = OrderedDict()
         """When each key and caller got its line of the last minute, the oldest first."""
 
@@ -42,6 +44,12 @@ class KeyChanges:
         transaction = transaction_of(operation)
         check_transaction(transaction)
         _check_rights(caller, transaction)
+        async with self._lock_attempts.screened(operation, context):
+            return await self._commit(operation, transaction, caller, context)
+
+    async def _commit(
+        self, operation: Operation, transaction: TransactKeys, caller: Caller, context: Context
+    ) -> OperationResult:
         operation.caller = caller.label
         puts, deletes = self._lasting_keys(transaction)
         peer = peer_of_call(context)

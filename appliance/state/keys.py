@@ -86,7 +86,7 @@ class KeyTable:
         """
         check_transaction(transaction)
         for condition in transaction.conditions:
-            _check_condition(condition, self.records.get(condition.key))
+            check_condition(condition, self.records.get(condition.key))
         self._check_room(transaction)
         changes = []
         for item, put in enumerate(transaction.puts):
@@ -329,7 +329,8 @@ def _stored_size(record: KeyRecord | None) -> int:
     return 0 if record is None else _RECORD_OVERHEAD + _size(record)
 
 
-def _check_condition(condition: TransactKeys.Condition, record: KeyRecord | None) -> None:
+def check_condition(condition: TransactKeys.Condition, record: KeyRecord | None) -> None:
+    """Raise ConditionFailed unless a key's record, or its absence, meets a condition."""
     field = "create_revision" if condition.is_of_creation else "mod_revision"
     found = getattr(record, field) if record else 0
     if found != condition.revision:
