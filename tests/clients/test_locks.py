@@ -25,6 +25,7 @@ from raftberry_grpc import (
     NotServed,
     OutcomeUnknown,
     Overloaded,
+    connection,
     discovery,
     forks,
     locks,
@@ -174,6 +175,46 @@ def test_a_waiter_that_has_given_up_names_the_holder_and_takes_no_lock(client, n
         assert timeout_s or "Watch" not in node.calls
     with client.lock("lock", timeout_s=0) as third:
         assert third.is_held
+
+
+@pytest.fixture
+def opened(monkeypatch):
+    channels = set()
+    monkeypatch.setattr(connection, "note_opened", channels.add)
+    return channels
+
+
+def test_free_locks_use_the_channel_that_their_client_has(client, opened):
+    client.put("valve", b"open")
+    for _ in range(3):
+        client.lock("lock", ttl_s=HOUR_S).release()
+    with pytest.raises(LockTimeout):
+        client.lock("valve", timeout_s=0)
+    assert [entry.key for entry in client.entries()] == ["valve"]
+    assert len(opened) == 1
+
+
+def test_a_held_lock_shares_its_channel_with_no_other_call(client, opened):
+    client.put("valve", b"open")
+    with client.lock("lock", ttl_s=HOUR_S):
+        client.put("valve", b"shut")
+    assert len(opened) == 2
+
+
+def test_a_free_lock_is_taken_at_once_although_the_idle_channel_has_broken(client, node, monkeypatch):
+    client.put("valve", b"open")
+    node.answers["ListEndpoints"] = grpc.StatusCode.UNAVAILABLE
+    monkeypatch.setattr(connection, "note_opened", lambda _: node.answers.clear())
+    with client.lock("lock", timeout_s=0) as lock:
+        assert lock.is_held
+
+
+def test_a_lock_that_is_released_after_its_client_leaves_no_channel_open(client):
+    before = set(forks._open_channels)
+    lock = client.lock("lock", ttl_s=HOUR_S)
+    client.close()
+    lock.release()
+    assert set(forks._open_channels) <= before
 
 
 def test_a_waiter_says_that_an_ordinary_key_is_no_lock(client, caplog):

@@ -374,6 +374,18 @@ class Connection:
         if step and step.endpoint in (*self.endpoints, *self._rounds.learned):
             self._rounds.prefer(*step)
 
+    def take_channels(self, other: Connection) -> None:
+        """Go on over the open channels of a clone that no thread is using, and so save their TLS handshakes."""
+        self.prefer_as(other)
+        other._close_attempts()
+        for address, endpoint in list(other._names.items()):
+            is_wanted = endpoint in (*self.endpoints, *self._rounds.learned) and address not in self._channels
+            if is_wanted and (channel := other._channels.pop(address, None)):
+                self._names[address], self._channels[address] = endpoint, channel
+        # Checked afterwards, because another thread's `abort` may not have seen them.
+        if self.is_aborted:
+            self.close()
+
     def note_success(self, address: str) -> None:
         """End a round whose call this address has served."""
         self.prefer(address)

@@ -137,7 +137,11 @@ class LockNodes:
         """Learn the members. Raises as a call does, and NotServed if one node's failure would cost the lock."""
         for search in range(SEARCHES):
             time.sleep(SEARCH_PAUSE_S if search else 0)
-            listed = self._learn(connection)
+            try:
+                listed = self._learn(connection)
+            except failures.Unanswered:
+                # A borrowed channel may have broken while it was idle.
+                listed = self._learn(connection)
             # Fewer voters stop with any of them. Of several given nodes, some may be down now.
             if len(listed.voter_ids) < 3 or len(connection.endpoints) > 1:
                 return
@@ -178,7 +182,7 @@ def _reaches_any(connection: Connection, member_ids: set[int]) -> bool:
     """Return whether one of these members answers this connection's calls."""
     request = LIST_ENDPOINTS.request(with_ids=True)
     for address in connection.round(Refusals()):
-        with suppress(errors.RaftberryError):
+        with suppress(errors.RaftberryError), connection.watching(address):
             listed = connection.call_at(address, LIST_ENDPOINTS, request, timeout_s=SLOW_CONNECT_TIMEOUT_S)
             if listed.member_id in member_ids:
                 connection.cancel_attempts()

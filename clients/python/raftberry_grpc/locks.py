@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import raftberry_client as base
 from raftberry_grpc import errors, forks, messages
@@ -74,11 +74,24 @@ def _obstacle_of(other: Any) -> str:
     return "an ordinary key has this name, and no program holds it; choose another name, or delete that key"
 
 
+class Loan(NamedTuple):
+    """An idle connection of a client, whose channels a lock uses until it calls `give_back`."""
+
+    connection: Connection
+    give_back: Callable[[Connection], object]
+
+
 class Lock:
     """One tenure of a lock. `revision` is its fencing token, which is higher for each later holder."""
 
     def __init__(
-        self, connect: Callable[[], Connection], key: str, ttl_s: int, *, discover: bool = True
+        self,
+        connect: Callable[[], Connection],
+        key: str,
+        ttl_s: int,
+        *,
+        discover: bool = True,
+        loan: Loan | None = None,
     ) -> None:
         """Prepare to take a lock. Raises ValueError for too short a time to live.
 
@@ -100,6 +113,12 @@ class Lock:
         for connection in (self._changing, self._watching):
             connection.timeout_s, connection.is_unattended = CALL_TIMEOUT_S, True
         self._nodes = LockNodes(key, [self._changing, self._watching], may_learn=discover)
+        self._loan = loan
+        if loan:
+            self._changing.take_channels(loan.connection)
+        self._renewing = threading.Lock()
+        """Held while a renewal uses the connection, and for good once a release has taken its channels."""
+
         self._mutex = threading.Lock()
         self._until_s = -math.inf
         self._is_released = threading.Event()
@@ -186,7 +205,9 @@ class Lock:
                 else:
                     log.warning("the lock %s waits: %s", self.key, _obstacle_of(other))
                 self._wait(other)
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, errors.LockTimeout):
+                self._end_loan(self._changing)
             self._delete()
             raise
         finally:
@@ -240,18 +261,26 @@ class Lock:
             expires_s = self._expires_s
             self._until_s = -math.inf
         self._watching.abort()
-        # A renewal may still be on its way. It cannot bring a deleted key back.
-        self._changing.abort()
-        if _now_s() >= expires_s:
-            return
         with self._changing.clone() as connection:
             connection.prefer_as(self._changing)
+            if _now_s() < expires_s and self._renewing.acquire(blocking=False):
+                connection.take_channels(self._changing)
+            # A renewal may still be on its way. It cannot bring a deleted key back.
+            self._changing.abort()
+            if _now_s() >= expires_s:
+                return
             try:
                 self._transact(connection, self.revision, deletes=[self.key])
             except errors.ConditionFailed:
                 pass
             except errors.RaftberryError as error:
                 log.warning("the lock %s is left to expire: %s", self.key, without_command_advice(error))
+            self._end_loan(connection)
+
+    def _end_loan(self, connection: Connection) -> None:
+        if self._loan:
+            self._loan.connection.take_channels(connection)
+            self._loan.give_back(self._loan.connection)
 
     def _wait(self, other: Any) -> None:
         """Follow the key of another holder, until this one has taken the lock."""
@@ -355,6 +384,8 @@ class Lock:
             if self._is_left and not base.hooks.is_signalled:
                 # Only a signal is sure to end the process. A program that catches Ctrl-C must not keep the key.
                 break
+            if not self._renewing.acquire(blocking=False):
+                break
             sent_s = _now_s()
             asked_s = self._asked_s = self._asked_s or sent_s
             try:
@@ -374,6 +405,8 @@ class Lock:
                 self._hold_until(sent_s + self._held_s)
                 self._took_s, self._asked_s, self._error = _now_s() - asked_s, None, ""
                 due_s = sent_s + self._interval_s
+            finally:
+                self._renewing.release()
         self._log_loss()
 
     def _hold_until(self, until_s: float, loss: str = "") -> None:
