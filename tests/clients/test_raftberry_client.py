@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import random
 import re
 import signal
 import socket
@@ -74,19 +75,51 @@ def test_times_are_whole_microseconds_and_a_repeat_gets_one_more_nanosecond(monk
         assert clock.now() == (first + expected_ns, False)
 
 
+@pytest.fixture
+def size(monkeypatch):
+    monkeypatch.setattr(raftberry_client, "RETRY_DELAY_MAX_S", 10.0)
+    return raftberry_client.RequestSize()
+
+
+def send_backlog(size, bytes_per_s, flush_s=(0, 0), *, now_s=100.0, count=100):
+    """Return the sizes of the requests but for probes, and the time of the last confirmation."""
+    flushes, sent = random.Random(bytes_per_s), []
+    for _ in range(count):
+        is_probe = size.wants_probe(now_s)
+        size_bytes = raftberry_client.PROBE_BYTES if is_probe else size.limit(now_s)
+        took_s = size_bytes / bytes_per_s + flushes.uniform(*flush_s)
+        size.note(size_bytes, now_s, now_s := now_s + took_s, is_probe=is_probe)
+        sent += [] if is_probe else [size_bytes]
+    return sent, now_s
+
+
 @pytest.mark.parametrize(
     ("bytes_per_s", "largest"),
     [(625_000, 128 << 10), (10**6, 128 << 10), (1_500_000, 750_000), (2 * 10**7, 1 << 20)],
 )
-def test_requests_grow_only_on_a_link_that_carries_them_quickly(bytes_per_s, largest):
-    size, now_s, sent = raftberry_client.RequestSize(), 100.0, []
-    for _ in range(20):
-        sent.append(size.limit(now_s))
-        size.note(sent[-1], now_s, now_s := now_s + sent[-1] / bytes_per_s)
+def test_requests_grow_only_on_a_link_that_carries_them_quickly(size, bytes_per_s, largest):
+    sent, now_s = send_backlog(size, bytes_per_s)
     assert (sent[0], max(sent), sent[-1]) == pytest.approx((128 << 10, largest, largest), abs=1)
     assert size.limit(now_s + 60) == 128 << 10
     size.note(largest, now_s, now_s + largest / 625_000)
     assert size.limit(now_s + 2) == 128 << 10
+
+
+def test_requests_grow_on_a_slow_disk_and_shrink_when_the_link_gets_slow_too(size):
+    sent, now_s = send_backlog(size, 2 * 10**7, (0.1, 0.3))
+    assert set(sent[10:]) == {1 << 20}
+    sent, _ = send_backlog(size, 300_000, (0.1, 0.3), now_s=now_s)
+    assert set(sent[1:]) == {128 << 10}
+
+
+@pytest.mark.parametrize(
+    ("bytes_per_s", "flush_s"),
+    [(625_000, (0.1, 0.3)), (300_000, (0.1, 0.3)), (10**6, (0.4, 0.4)), (10**7, (1, 4))],
+)
+def test_requests_stay_small_on_a_link_that_is_slow_or_full_whatever_the_disk(size, bytes_per_s, flush_s):
+    sent, _ = send_backlog(size, bytes_per_s, flush_s)
+    assert set(sent) == {128 << 10}
+    assert len(sent) > 90
 
 
 def test_a_backlog_goes_in_small_bodies(monkeypatch):

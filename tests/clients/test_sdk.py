@@ -423,6 +423,31 @@ def test_a_spool_is_sent_in_small_requests_on_any_link(monkeypatch, tmp_path):
     assert 60_000 < max(sizes) < 70_000
 
 
+@pytest.mark.parametrize("count", [30_000, 240_000])
+def test_only_a_long_backlog_probes_a_slow_disk_and_its_requests_grow_also_in_the_spool(
+    monkeypatch, tmp_path, count
+):
+    sizes, note = [], base.RequestSize.note
+
+    def call(_self, _method, request):
+        sizes.append(request.ByteSize())
+        if count > 30_000:
+            client._outbox.backlog.spool_all()
+
+    def note_slowly(size, size_bytes, began_s, _ended_s, **options):
+        note(size, size_bytes, began_s - 0.3, began_s, **options)
+
+    monkeypatch.setattr(base, "RETRY_DELAY_MAX_S", LONG_S)
+    monkeypatch.setattr(base.RequestSize, "note", note_slowly)
+    monkeypatch.setattr(connection.Connection, "call", call)
+    with Client(NOWHERE, spool=tmp_path / "s") as client:
+        with client._outbox.backlog.changed:
+            client.write_many("pump", "bar", range(T, T + count), [1.5] * count)
+        assert client.flush(LONG_S)
+    probes = sum(size < 10_000 for size in sizes[:-1])
+    assert (probes, max(sizes) > 900_000) == ((3, True) if count > 30_000 else (0, False))
+
+
 def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
     needed_bytes_per_s = []
 

@@ -7,6 +7,7 @@ import math
 import random
 import threading
 import time
+from collections import deque
 
 from client_source.backlog import Backlog
 from client_source.columns import Column, Key
@@ -20,7 +21,7 @@ REQUEST_BYTES_MIN = 128 << 10
 """The nodes replicate a request as a whole, and other sensors wait behind it: for half a second at 5 Mbit/s."""
 
 REQUEST_S = 0.5
-"""How long a larger request may take."""
+"""How long a larger request may take, beyond the time of a tiny one."""
 
 FAST_BYTES_PER_S = 1_250_000
 """Below 10 Mbit/s, requests stay small. A link's buffers let a single one seem up to twice as fast as it is."""
@@ -29,28 +30,55 @@ OVERDUE_S = 2 * REQUEST_S
 """When a request counts as trouble. A node without a majority holds it for much longer, in case one returns."""
 
 
+PROBE_BYTES = REQUEST_BYTES_MIN // 16
+PROBES = 3
+"""The tiny requests by which a slow disk is told from a slow link. The quickest counts, because flushes vary."""
+
+REQUESTS_PER_PROBE = 16
+"""After so many slow requests, the oldest probe is replaced. An SD card slows down when its cache is full."""
+
+
 class RequestSize:
-    """Lets requests grow beyond REQUEST_BYTES_MIN while the cluster confirms them quickly."""
+    """Lets requests grow beyond REQUEST_BYTES_MIN while their size adds little to the time of a confirmation.
+
+    A slow disk delays a tiny request as much as a large one, and a slow link does not. So the size is probed downwards.
+    """
 
     def __init__(self) -> None:
-        self._proven_bytes = self._proven_s = 0.0
+        self._proven_bytes = 0.0
+        self._noted_s = -math.inf
+        self._probes_s: deque[float] = deque(maxlen=PROBES)
+        self._slow_count = 0
+        """The slow requests since the last probe."""
 
     def limit(self, now_s: float) -> int:
-        # After a pause, the link may be another one.
-        is_recent = now_s - self._proven_s < RETRY_DELAY_MAX_S
-        return int(max(REQUEST_BYTES_MIN, self._proven_bytes if is_recent else 0))
+        return int(max(REQUEST_BYTES_MIN, self._proven_bytes if self._is_recent(now_s) else 0))
 
-    def note(self, size_bytes: int, began_s: float, ended_s: float) -> None:
-        """Learn from a confirmed request. A small and quick one tells nothing about the link."""
-        took_s = max(ended_s - began_s, 1e-6)
-        if took_s > REQUEST_S or 2 * size_bytes >= self.limit(began_s):
-            rate = size_bytes / took_s
+    def wants_probe(self, now_s: float) -> bool:
+        """Return whether a long backlog should go on with a request of PROBE_BYTES."""
+        is_due = len(self._probes_s) < PROBES or self._slow_count >= REQUESTS_PER_PROBE
+        return is_due and self._is_recent(now_s) and not self._proven_bytes
+
+    def note(self, size_bytes: int, began_s: float, ended_s: float, *, is_probe: bool = False) -> None:
+        """Learn from a confirmed request. Unless it is a probe, a small and quick one tells nothing about the link."""
+        took_s = ended_s - began_s
+        if not self._is_recent(began_s):
+            self._probes_s.clear()
+        if is_probe:
+            self._probes_s.append(took_s)
+            self._slow_count, self._noted_s = 0, ended_s
+        elif took_s > REQUEST_S or 2 * size_bytes >= self.limit(began_s):
+            # A probe that takes longer than REQUEST_S is more likely to have waited for others on a full link.
+            fixed_s = min(REQUEST_S, *self._probes_s) if len(self._probes_s) == PROBES else 0.0
+            rate = size_bytes / max(took_s - fixed_s, 1e-6)
             is_fast = rate >= FAST_BYTES_PER_S
             self._proven_bytes = min(rate * REQUEST_S, 2 * size_bytes, BATCH_BYTES) if is_fast else 0.0
-            self._proven_s = ended_s
+            self._slow_count += not is_fast
+            self._noted_s = ended_s
 
-    def reset(self) -> None:
-        self._proven_bytes = 0.0
+    def _is_recent(self, now_s: float) -> bool:
+        # After a pause, the link may be another one.
+        return now_s - self._noted_s < RETRY_DELAY_MAX_S
 
 
 class DeliveryState(enum.Enum):
@@ -75,6 +103,10 @@ class Delivery:
         self._transport = transport
         self._reports = reports
         self._size = RequestSize()
+        self._is_bulk = False
+        """Whether the program has written more than a request holds, and neither an end nor a failure came since."""
+
+        self._is_probing = False
         self._flush_until = 0
         self._give_up_s = math.inf
         self._sent_s = math.inf
@@ -148,7 +180,7 @@ class Delivery:
                 if self._is_given_up():
                     break
                 self.failure, self._failed_s = error, time.monotonic()
-                self._size.reset()
+                self._size, self._is_bulk, self._is_probing = RequestSize(), False, False
                 if isinstance(error, TokenRejected):
                     self._backlog.give_back()
                 self._reports.warn("nodes", f"{error}; {counted(self._backlog.waiting, 'waits', 'wait')}")
@@ -195,10 +227,15 @@ class Delivery:
         return False
 
     def _begin_batch(self) -> None:
+        backlog, now_s = self._backlog, time.monotonic()
         # A request is copied several times on its way. An outage must not make a small sensor a large process.
-        is_from_outage = self._backlog.has_readings_before(self._failed_s)
-        bytes_max = COLUMN_BYTES if is_from_outage else self._size.limit(time.monotonic())
-        self._backlog.begin_batch(bytes_max, self._transport.size_of)
+        if not self._is_bulk and backlog.has_readings_before(self._failed_s):
+            bytes_max = COLUMN_BYTES
+        else:
+            self._is_bulk |= backlog.queue.size_bytes >= BATCH_BYTES
+            self._is_probing = self._is_bulk and self._size.wants_probe(now_s)
+            bytes_max = PROBE_BYTES if self._is_probing else self._size.limit(now_s)
+        backlog.begin_batch(bytes_max, self._transport.size_of)
 
     def _send_batch(self) -> None:
         """Send the rest of the batch, or else the next one. Raise Unreachable if no node takes it."""
@@ -222,6 +259,7 @@ class Delivery:
                 batch.requests = self._divide(request, error, is_first=batch.refusals == 1) + later
             self.failure, self._sent_s = None, math.inf
         self._backlog.end_batch()
+        self._is_bulk &= not self._backlog.is_empty
 
     def _is_retrying_refused(self) -> bool:
         return self._backlog.spool is not None and self._backlog.spool.is_retrying_refused
@@ -239,7 +277,9 @@ class Delivery:
     def _send(self, request: list[Column]) -> None:
         began_s = self._sent_s = time.monotonic()
         self._transport.send(request)
-        self._size.note(sum(map(self._transport.size_of, request)), began_s, time.monotonic())
+        size_bytes = sum(map(self._transport.size_of, request))
+        self._size.note(size_bytes, began_s, time.monotonic(), is_probe=self._is_probing)
+        self._is_probing = False
 
     def _divide(self, request: list[Column], error: Refused, *, is_first: bool) -> list[list[Column]]:
         """Report the refused readings of a request, and return the rest. Return its halves if they are not known."""
