@@ -26,7 +26,7 @@ from appliance.node.access.access import Caller
 from appliance.state import StateMachine
 from appliance.times.time_slice import Steps
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, SeriesIds
-from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.series.last_texts import TEXTS_FULL
 
@@ -88,11 +88,12 @@ class BatchBuilder:
             _check_atomic(self.readings, ids, lookup.name_bytes if lookup else 0)
         if times is not None:
             times.fill(self.readings.times, ids, self._state)
-        bits, is_inexact = convert(self.readings.fields, ids, self.readings.bits)
+        origins = lookup.origins if lookup else []
         if writer and writer.has_floats:
-            # After a convert at the site, the whole values alone would bring a second unit into the series.
-            is_integer = ids & KIND_MASK == INTEGER_KIND
-            is_inexact = is_integer if is_inexact is None else is_inexact | is_integer
+            # Such ids widen a series of integers, also for whole values: after a convert, fractions will follow.
+            ids = _of_floats(ids)
+            origins = [(field, _of_floats(np.array(own)).item(), origin) for field, own, origin in origins]
+        bits, is_inexact = convert(self.readings.fields, ids, self.readings.bits)
         if is_inexact is not None:
             ids[self._count_inexact(is_inexact, ids)] = 0
         if self.readings.texts:
@@ -106,12 +107,12 @@ class BatchBuilder:
         if lookup is None:
             self.batch = Batch(ids, self.readings.times, bits, texts=texts)
             return
-        self._origins = lookup.origins
+        self._origins = origins
         if REFUSED in self.losses.counts or TEXT in self.losses.counts:
             written = set(ids.tolist())
             self._origins = [each for each in self._origins if each[1] in written]
-        origins = [(series_id, origin) for _, series_id, origin in self._origins]
-        self.batch = Batch(ids, self.readings.times, bits, list(lookup.names), texts, origins)
+        brought = [(series_id, origin) for _, series_id, origin in self._origins]
+        self.batch = Batch(ids, self.readings.times, bits, list(lookup.names), texts, brought)
 
     def note_applied(self, batch: Batch, known: KnownFields, state: StateMachine) -> None:
         """Cache in `known` the fields whose origins the batch has stored, so their next line needs no look-up."""
@@ -171,6 +172,11 @@ def too_much_for_a_sequence() -> InvalidArgument:
         f"a body with a Sequence names each series once, and at most {limits.SERIES_PER_REQUEST_MAX}: "
         "nothing was written",
     )
+
+
+def _of_floats(ids: SeriesIds) -> SeriesIds:
+    """Return series ids with the kind of floats in place of that of integers."""
+    return np.where(ids & KIND_MASK == INTEGER_KIND, ids & ~KIND_MASK | FLOAT_KIND, ids)
 
 
 def _fitting_count(readings: Readings) -> int:

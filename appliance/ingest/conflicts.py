@@ -62,7 +62,7 @@ class Writer(Struct, frozen=True):
     """Whether the series of numbers that it creates hold integers."""
 
     has_floats: bool = False
-    """Whether it is a site whose series hold floats."""
+    """Whether it is a site that sends floats. They widen its series of integers."""
 
     def permitted_series(self, state: StateMachine, caller: Caller, series: Series) -> Series:
         """Return the series to which the readings for `series` go. Raises PermissionDenied.

@@ -19,9 +19,9 @@ from numpy.typing import NDArray
 
 from appliance.model import ValueType
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.encoding.chunks import Span, chunks_without, outside, raw_chunk
+from appliance.tsdb.encoding.chunks import Span, chunks_without, of_integers, outside, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times, Values
-from appliance.tsdb.head_parts import PART_READINGS, OpenPart, Part, WantedRows, with_rows
+from appliance.tsdb.head_parts import PART_READINGS, OpenPart, Part, WantedRows, with_floats, with_rows
 from appliance.tsdb.head_texts import HeadTexts, TextsView
 
 CHUNK_READINGS_MIN: Final = 512
@@ -207,6 +207,16 @@ class Head:
         self._part = copies[-1]
         self._chunks = [
             placed._replace(row=int(rows.take(placed.row, mode="clip"))) for placed in self._chunks
+        ]
+
+    def widen(self, rows: Rows) -> None:
+        """Turn the integers of some series into floats. Views that exist keep the integers."""
+        self._part = with_floats(self._part, rows)
+        self._parts = [*(with_floats(part, rows) for part in self._parts[:-1]), self._part]
+        own = set(rows.tolist())
+        self._chunks = [
+            placed._replace(chunk=of_integers(placed.chunk)) if placed.row in own else placed
+            for placed in self._chunks
         ]
 
     def _add_part(self, gap: int = 0) -> OpenPart:

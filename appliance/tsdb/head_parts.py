@@ -6,7 +6,8 @@ readings, where `count` was taken on the loop thread.
 
 from __future__ import annotations
 
-from typing import Final
+from copy import copy
+from typing import Final, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -140,6 +141,7 @@ class RunPart:
 
 
 Part = OpenPart | RunPart
+SomePart = TypeVar("SomePart", bound=Part)
 
 
 def _within(at: Indexes, times: Times, span: Span, first: int, last: int) -> tuple[Indexes, Times]:
@@ -151,9 +153,22 @@ def _within(at: Indexes, times: Times, span: Span, first: int, last: int) -> tup
 
 def with_rows(part: Part, rows: NDArray[np.int64]) -> OpenPart:
     """Return a copy of a part in which the readings have the given rows."""
-    copy = OpenPart(part.offset)
-    copy.count = part.count
-    copy.rows[: part.count] = rows
-    copy.times[: part.count] = part.first_times(part.count)
-    copy.bits[: part.count] = part.bits[: part.count]
-    return copy
+    moved = OpenPart(part.offset)
+    moved.count = part.count
+    moved.rows[: part.count] = rows
+    moved.times[: part.count] = part.first_times(part.count)
+    moved.bits[: part.count] = part.bits[: part.count]
+    return moved
+
+
+def with_floats(part: SomePart, rows: Indexes) -> SomePart:
+    """Return a part in which the integers of some rows are floats. It takes the place of the given one."""
+    at = np.isin(part.first_rows(part.count), rows).nonzero()[0]
+    if not len(at):
+        return part
+    widened = copy(part)
+    widened.bits = part.bits.copy()
+    widened.bits.view(np.float64)[at] = part.bits[at]
+    if isinstance(widened, OpenPart):
+        widened.bits_view = widened.bits.data
+    return widened

@@ -31,7 +31,7 @@ class FakeReceiver:
     def __init__(self, judge):
         self._judge = judge
         self.taken = []
-        self.attempts = self.break_count = 0
+        self.attempts = self.break_count = self.rounded_count = 0
 
     def probe(self):
         self.post(b"")

@@ -97,22 +97,70 @@ def test_integers_arrive_exactly_and_as_integers_or_are_counted(tmp_path: Path) 
         assert "a float rounds: 1" in site.command("forward", url_of(centre), "--once").stderr
 
 
-def test_a_convert_brings_no_second_unit_into_the_integers_of_a_centre(tmp_path: Path) -> None:
+def values(node: Node) -> list[float]:
+    rows = node.command("query", "pond*", "t", "-o", "csv", status=None).stdout.splitlines()
+    return [float(row.rpartition(",")[2]) for row in rows[1:]]
+
+
+def test_a_convert_of_integers_reaches_the_centre_and_is_taken_back(tmp_path: Path) -> None:
+    site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
+
+    def write(hour: int, value: int) -> None:
+        site.command("write", "pond", "t", str(value), "--integer", "--time", f"2024-01-01T0{hour}:00:00Z")
+
+    def wait_equal(expected: list[float]) -> None:
+        wait_for("the readings", lambda: values(centre) == expected)
+        assert values(site) == expected
+
+    with site, centre:
+        for node in (site, centre):
+            node.serve()
+        centre.command("alarm", "set", "cold", "pond/t", "--below", "100")
+        write(1, 215)
+        write(2, 220)
+        auto_forward(site, "on", url_of(centre), "--interval", "1s")
+        wait_equal([215, 220])
+        centre.command("series", "set", "pond", "t", "--name", "Carp pond")
+        centre.checkpoint()
+        write(3, 231)
+        wait_equal([215, 220, 231])
+
+        centre.kill()
+        site.command(
+            "correction", "convert", "pond", "t", "--factor", "0.1", "--start", "2024-01-01T02:00:00Z"
+        )
+        site.kill()
+        for node in (centre, site):
+            node.serve()
+        wait_equal([215, 22, 23.1])
+        centre.kill()
+        centre.serve()
+        write(4, 240)
+        wait_equal([215, 22, 23.1, 24])
+        wait_for("the alarm", lambda: centre.row("alarm", "list")["state"] == "ringing")
+        assert centre.row("series", "describe")["name"] == "Carp pond"
+
+        site.command("correction", "delete", "1")
+        wait_equal([215, 220, 231, 240])
+        wait_for("its end", lambda: centre.row("alarm", "list")["state"] != "ringing")
+        assert not shown(site)["refused"]
+
+
+def test_the_stored_integers_that_a_convert_rounds_at_the_centre_are_counted(tmp_path: Path) -> None:
     site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
     with site, centre:
         for node in (site, centre):
             node.serve()
-        for value in ("215", "220"):
-            site.command("write", "pond", "t", value, "--integer")
+        for hour, value in enumerate((2**53 + 1, 2**60, 2**63 - 1, 215)):
+            site.command(
+                "write", "pond", "t", str(value), "--integer", "--time", f"2024-01-01T0{hour}:00:00Z"
+            )
         site.command("forward", url_of(centre), "--once")
-        site.command("correction", "convert", "pond", "t", "--factor", "0.1")
-        for value in ("230", "231"):
-            site.command("write", "pond", "t", value, "--integer")
-        before = exported(centre)
-        assert "pond" in site.command("forward", url_of(centre), "--once", status=None).stderr
-        assert exported(centre) == before
-        centre.command("series", "delete", "pond", "t", "--yes")
-        site.command("forward", url_of(centre), "--once")
+        site.command(
+            "correction", "convert", "pond", "t", "--factor", "0.1", "--start", "2024-01-01T03:00:00Z"
+        )
+        assert "a float rounds: 2" in site.command("forward", url_of(centre), "--once").stderr
+        assert "series=pond/t count=2" in centre.log
         assert exported(centre) == exported(site)
 
 

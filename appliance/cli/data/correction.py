@@ -120,12 +120,6 @@ def _note_sent_again(connection: Connection, changed: Correction) -> None:
         note(
             f"this sends {counted(int(count), spec=',')} again, to {counted(receiver_count, 'receiver', 'receivers')}"
         )
-    series = list_series(connection, changed.sensor, changed.metric)
-    if not changed.id and any(one.integer for one in series):
-        note(
-            "warning: converted readings are floats, so they wait while another Raftberry has this series as integers: "
-            "delete it there, or forward with --raw and convert it there"
-        )
 
 
 def _conversion(one: Correction) -> tuple[object, ...]:

@@ -180,7 +180,9 @@ class SeriesRewrite:
             block = decode_block(key, record)
             placement = placed.setdefault(block.series_ref, _Placed())
             placement.span_max = max(placement.span_max, block.max_time - block.min_time)
-            placement.value_type = block.value_type
+            # A widened series has blocks of both types.
+            if placement.value_type is not FLOAT_TYPE:
+                placement.value_type = block.value_type
         known = {segment.key for segment in segments}
         for key, record in self._store.scan("sheets"):
             if segment_of(key).key in known:

@@ -289,7 +289,7 @@ def check_summaries(
     if first > last:
         return Checked(is_right=True)
     reach = min(first, rows.reach.item(max(begin - 1, 0))) if rows.row_count else first
-    value_type = INTEGER_TYPE if rows.first.dtype == np.int64 else FLOAT_TYPE
+    value_type = INTEGER_TYPE if rows.has_integers else FLOAT_TYPE
     blocks = BlockReadings(reader, ref, value_type, Span(first, last), reach, Buffers())
     return Checked(_describe(rows.part(slice(begin, next_row)), blocks), blocks.read_bytes, next_row)
 

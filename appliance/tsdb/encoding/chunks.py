@@ -6,10 +6,11 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from appliance.errors import CorruptData
-from appliance.model import ValueType
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import (
     CODEC_RAW,
     Chunk,
@@ -25,17 +26,18 @@ from appliance.tsdb.encoding.columns import (
 def load_chunk(chunk: Chunk, *, value_type: ValueType, where: str) -> Columns:
     """Return the chunk's readings in order of time, each time once. Raises CorruptData."""
     try:
-        return sort_keep_last(
-            unpack(
-                codec=chunk.codec,
-                count=chunk.count,
-                value_type=value_type,
-                times=chunk.times,
-                values=chunk.values,
-            )
+        columns = unpack(
+            codec=chunk.codec,
+            count=chunk.count,
+            value_type=INTEGER_TYPE if chunk.has_integers else value_type,
+            times=chunk.times,
+            values=chunk.values,
         )
     except ValueError as error:
         raise _damaged(where, error) from error
+    if chunk.has_integers and value_type is FLOAT_TYPE:
+        columns = Columns(columns.times, columns.values.astype(np.float64))
+    return sort_keep_last(columns)
 
 
 def load_chunks(chunks: Sequence[Chunk], *, value_type: ValueType, where: str) -> Columns:
@@ -56,6 +58,19 @@ def pack_chunk(columns: Columns) -> Chunk:
     """Encode readings as one chunk, compressed if that is smaller. They must be sorted by time, and not empty."""
     codec, times, values = pack(columns.times, columns.values)
     return Chunk(codec, len(columns.times), times, values, int(columns.times[0]), int(columns.times[-1]))
+
+
+def of_integers(chunk: Chunk) -> Chunk:
+    """Mark a chunk that was written before its series was widened."""
+    return replace(chunk, has_integers=True)
+
+
+def widened(chunk: Chunk, *, where: str) -> Chunk:
+    """Return a chunk of a series of floats with floats in its bytes, as a tail needs it. Raises CorruptData."""
+    if not chunk.has_integers:
+        return chunk
+    columns = load_chunk(chunk, value_type=FLOAT_TYPE, where=where)
+    return raw_chunk(columns.times, columns.values.view(np.int64))[0]
 
 
 def clip(columns: Columns, first: int, last: int) -> Columns:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from itertools import groupby, pairwise
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 import numpy as np
@@ -68,7 +68,10 @@ class Columns(Struct, frozen=True, eq=False, gc=False):
 
 
 class Chunk(Struct, frozen=True, eq=False, gc=False):
-    """Readings of one series as written, packed. The codec is that of SeriesColumns."""
+    """Readings of one series as written, packed. The codec is that of SeriesColumns.
+
+    has_integers: the values are integers even if the series holds floats by now (series/widening.py).
+    """
 
     codec: int
     count: int
@@ -76,6 +79,7 @@ class Chunk(Struct, frozen=True, eq=False, gc=False):
     values: bytes
     min_time: int
     max_time: int
+    has_integers: bool = False
 
 
 def find(times: Times, among: Times) -> tuple[NDArray[np.intp], NDArray[np.bool_]]:
@@ -255,11 +259,16 @@ def unpack_column(
 
 def unpack_chunks(chunks: Sequence[Chunk], *, value_type: ValueType) -> Columns:
     """Decode chunks, one after the other, into one pair of columns. Raises ValueError like `unpack`."""
+    dtype = value_dtype(value_type)
+    parts = [
+        unpack_columns(
+            [(chunk.codec, chunk.count, chunk.values) for chunk in same], _INTEGERS if has_integers else dtype
+        ).astype(dtype, copy=False)
+        for has_integers, same in groupby(chunks, attrgetter("has_integers"))
+    ]
     return Columns(
         unpack_columns([(chunk.codec, chunk.count, chunk.times) for chunk in chunks], _INTEGERS),
-        unpack_columns(
-            [(chunk.codec, chunk.count, chunk.values) for chunk in chunks], value_dtype(value_type)
-        ),
+        parts[0] if len(parts) == 1 else np.concatenate(parts),
     )
 
 

@@ -82,8 +82,8 @@ def decode_block(key: bytes, record: bytes) -> Block:
             codec, count, min_time, max_time, times_size, values_size = header
             if not 0 < count <= limits.BLOCK_READINGS_MAX:
                 raise ValueError(f"{count} readings")
-            times = cursor.take(times_size)
-            chunks.append(Chunk(codec, count, times, cursor.take(values_size), min_time, max_time))
+            times, values = cursor.take(times_size), cursor.take(values_size)
+            chunks.append(Chunk(codec, count, times, values, min_time, max_time, bool(is_integer)))
         return Block(series_ref, sequence, INTEGER_TYPE if is_integer else FLOAT_TYPE, tuple(chunks))
 
     if record[:1] == _FORMAT:

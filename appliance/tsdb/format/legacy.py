@@ -82,5 +82,5 @@ def read_block_1(cursor: Cursor, min_time: int) -> tuple[ValueType, Chunk]:
     codec, is_integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
     if not 0 < count <= limits.BLOCK_READINGS_MAX:
         raise ValueError(f"{count} readings")
-    chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time, max_time)
+    chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time, max_time, bool(is_integer))
     return INTEGER_TYPE if is_integer else FLOAT_TYPE, chunk

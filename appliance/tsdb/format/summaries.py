@@ -112,6 +112,11 @@ class Summaries(NamedTuple):
     """With `first_ns`, the row's first and last interval, by which the lulls at its edges are judged."""
 
     @property
+    def has_integers(self) -> bool:
+        """Whether the values are integers. A series of floats has such rows from before it was widened."""
+        return bool(self.first.dtype == np.int64)
+
+    @property
     def lacks_deviations(self) -> Mask:
         return self.squares < 0
 
@@ -212,7 +217,7 @@ def encode_summaries(ref: int, span: Span, rows: Summaries, record_format: int =
     key = summary_key(ref, span, record_format)
     matrix = np.stack([column.view(np.int64) for column in rows[: COLUMN_COUNTS[record_format]]])
     matrix[_TIME_COLUMNS] -= rows.begin
-    parts = [bytes([record_format]), _HEADER.pack(rows.first.dtype == np.int64, rows.row_count)]
+    parts = [bytes([record_format]), _HEADER.pack(rows.has_integers, rows.row_count)]
     for codec, packed in map(pack_column, matrix):
         parts += (_COLUMN.pack(codec, len(packed)), packed)
     return "summaries", key, b"".join(parts)

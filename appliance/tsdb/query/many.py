@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.tsdb.encoding.columns import Chunk
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, VALUE_TYPES
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, VALUE_TYPES
 from appliance.tsdb.head import HeadView
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.pieces import Indexes, Piece, Runs, merge_runs
@@ -126,6 +126,7 @@ class _Read:
         # `_clipped` handles the tombstones before a series' first time, which are those of retention.
         firsts = np.maximum(self._chosen.first_times[positions], self._first)
         is_long |= self._store.tombstones.meet(self._chosen.refs[positions], firsts, self._last)
+        is_long |= (placements.kind == INTEGER_KIND) & (self._chosen.kinds[positions] == FLOAT_KIND)
         if self._chosen.cuts:
             is_long |= [self._is_cut(position) for position in positions.tolist()]
         if self._chosen.corrected:

@@ -17,10 +17,12 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
+from appliance.model import FLOAT_TYPE
 from appliance.storage.store import StoreReader, prefix_stop
 from appliance.times.nanoseconds import TIME_MIN
-from appliance.tsdb.encoding.chunks import Span, load_chunk, raw_chunk
+from appliance.tsdb.encoding.chunks import Span, load_chunk, of_integers, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times, find
+from appliance.tsdb.encoding.kinds import INTEGER_KIND, NO_KIND
 from appliance.tsdb.format.blocks import Block, block_key, decode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.legacy import stats_from_tail
@@ -51,6 +53,7 @@ from appliance.tsdb.query.sources import segment_runs
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
     COMPACTED_INDEX,
+    KIND,
     NEXT_SEQUENCE,
     SEGMENT_COUNT,
     SPAN_MAX,
@@ -84,17 +87,19 @@ class StoredRun(Struct, frozen=True, eq=False, gc=False):
 
 
 class Placement(NamedTuple):
-    """Where the store has a series' readings: five columns of tsdb/series/stats.py, as integers or as arrays."""
+    """Where the store has a series' readings: six columns of tsdb/series/stats.py, as integers or as arrays."""
 
     next_sequence: Any
     span_max: Any
     waiting_count: Any
     segment_count: Any
     compacted_index: Any
+    kind: Any = NO_KIND
+    """That of its values in the tail and in segments. It lags behind a widening until the next checkpoint."""
 
 
 _NOWHERE: Final = Placement(0, 0, 0, 0, 0)
-_PLACEMENT_COLUMNS: Final = (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, COMPACTED_INDEX)
+_PLACEMENT_COLUMNS: Final = (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, COMPACTED_INDEX, KIND)
 
 
 class StoredReadings:
@@ -169,7 +174,11 @@ class StoredReadings:
             runs.append(
                 self._runs_in_segments(view, placement.compacted_index, tombstones, Span(first, last))
             )
-        yield from heapq.merge(*runs, key=begin_of)
+        merged = heapq.merge(*runs, key=begin_of)
+        if placement.kind == INTEGER_KIND and view.value_type is FLOAT_TYPE:
+            yield from (StoredRun(run.order, of_integers(run.chunk), run.dropped) for run in merged)
+        else:
+            yield from merged
 
     def _hidden_in_tail(self, tombstones: Sequence[Tombstone], placement: Placement) -> tuple[Span, ...]:
         return hidden_in_tail(tombstones, placement.compacted_index)

@@ -21,7 +21,7 @@ from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, SeriesIds
 from appliance.tsdb.encoding.batch_codec import DecodedBatch
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Chunk, Times
-from appliance.tsdb.encoding.kinds import DELETED, NO_KIND, TEXT_KIND, VALUE_TYPES
+from appliance.tsdb.encoding.kinds import DELETED, FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND, VALUE_TYPES
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, number_key
 from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows
 from appliance.tsdb.series.stats import (
@@ -108,7 +108,9 @@ def rows_by_ref(stats: SeriesStats, series: SeriesIds) -> Rows:
     rows, is_known = stats.rows_of(series >> KIND_BITS)
     kinds = stats.array[KIND].take(rows)
     if np.count_nonzero(is_known & (kinds == series & KIND_MASK)) < len(rows):
-        if not is_known.all() or (kinds == DELETED).any():
+        # The write may have been built before a widening. By name it gets the refusal that its sender understands.
+        is_widened = stats.may_widen and ((kinds == FLOAT_KIND) & (series & KIND_MASK == INTEGER_KIND)).any()
+        if is_widened or not is_known.all() or (kinds == DELETED).any():
             raise _gone(int(series[0]))
         raise _mismatch()
     return rows
@@ -169,7 +171,7 @@ def _rows_by_name(table: SeriesTable, names: Sequence[SeriesKey], series: list[i
             raise _mismatch()
         row = table.rows.get(key)
         if row is None and not _is_valid_short_key(key):
-            _check_key(key)
+            check_key(key)
         held = NO_KIND if row is None else stats.kind[row]
         if (held := held or first_kinds.setdefault(key, kind)) != kind:
             raise wrong_type(*names_of(key), VALUE_TYPES[held], VALUE_TYPES[kind])
@@ -186,7 +188,7 @@ def _rows_by_name(table: SeriesTable, names: Sequence[SeriesKey], series: list[i
 
 
 def _is_valid_short_key(key: SeriesKey) -> bool:
-    """Fast path of `_check_key`, for names of less than 128 bytes. Such a key is UTF-8 exactly if its names are."""
+    """Fast path of `check_key`, for names of less than 128 bytes. Such a key is UTF-8 exactly if its names are."""
     if not (match := _SHORT_KEY.fullmatch(key)):
         return False
     sensor_end = match.end(1)
@@ -194,7 +196,8 @@ def _is_valid_short_key(key: SeriesKey) -> bool:
     return has_right_sizes and (key.isascii() or key.decode(errors="ignore").encode() == key)
 
 
-def _check_key(key: SeriesKey) -> None:
+def check_key(key: SeriesKey) -> None:
+    """Raise InvalidArgument unless this is the key of a series with valid names."""
     try:
         sensor, metric = names_of(key)
     except (IndexError, UnicodeDecodeError):

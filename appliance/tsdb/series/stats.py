@@ -184,6 +184,9 @@ class SeriesStats(StatColumns):
         self.retagged: set[int] = set()
         """The indexed rows whose origins or labels have changed since."""
 
+        self.may_widen = True
+        """Whether the state has features.V0_10, from which a series of integers may become one of floats."""
+
         self.head = Head()
         self._copies: list[FrozenStats] = []
         self._use(np.empty((len(COLUMNS), _ROWS_MIN), np.int64))

@@ -110,7 +110,7 @@ def test_a_receiver_gets_converts_and_ranges_and_only_what_their_changes_alter(n
     assert sent("--no-raw") == [6]
 
     assert raftberry("write", "pond", "n", "215", "--integer").status == 0
-    assert "so they wait" in raftberry("correction", "convert", "pond", "n", "--factor", "0.1").err
+    assert correct("convert", "pond", "n", "--factor", 0.1) == ["this sends 1 reading again, to 1 receiver"]
     assert sent() == [21.5]
 
 

@@ -44,6 +44,7 @@ from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
 from tests.state.fakes import delete_without_roll_ups
 from tests.state.test_texts import write_texts
+from tests.tsdb.series.test_widening import sent
 
 pytestmark = pytest.mark.slow
 
@@ -109,6 +110,25 @@ def limit_series(machine: Machine, series_max: int) -> None:
 
 def run_until_clocks_are_known(made: Cluster) -> None:
     made.run_for(11_000)
+
+
+def test_the_roll_ups_of_a_widened_series_stay_and_go_on() -> None:
+    with cluster(options=OPTIONS) as made:
+        leader = made.elect()
+        run_until_clocks_are_known(made)
+        times = [made.clock.wall_ns() - age * HOUR_NS for age in (30, 5, 3, 2)]
+        integers = encode_columns(
+            "greenhouse", "t", np.array(times[:3]), np.array([215, 220, 231]), value_type=ValueType.INTEGER
+        )
+        policy = Policy("*", "*", 10 * HOUR_NS, (RollUp(HOUR_NS, 0),))
+        submit(made, leader, write_readings([integers]), set_policy(policy))
+        made.run_for(5_000)
+        assert times_of(leader, "t") == times[1:3]
+        submit(made, leader, sent(leader.core, {times[2]: 23.1, times[3]: 24.5}, "t", sensor="greenhouse"))
+        made.run_for(5_000)
+        for machine in made.machines.values():
+            for metric in ("t@1h.min", "t@1h.mean", "t@1h-Last.mean"):
+                assert list(values_of(machine, metric).values()) == [215, 220, 23.1, 24.5]
 
 
 def test_a_policy_drops_the_text_of_a_name_too_and_rolls_up_only_its_numbers() -> None:

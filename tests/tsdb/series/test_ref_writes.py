@@ -99,7 +99,7 @@ def by_ref(refs: list[int], *, count: int | None = None) -> command_pb2.Operatio
 @pytest.mark.parametrize(
     ("operation", "fields", "error"),
     [
-        (by_ref([2, 5]), {}, errors.InvalidArgument),
+        (by_ref([2, 5]), {}, errors.SeriesGone),
         (by_ref([2, 6]), {}, errors.InvalidArgument),
         (by_ref([2, 2]), {}, errors.InvalidArgument),
         (by_ref([2, 4], count=3), {}, errors.InvalidArgument),
@@ -109,7 +109,7 @@ def by_ref(refs: list[int], *, count: int | None = None) -> command_pb2.Operatio
         (by_ref([2, 1 << 40]), {}, errors.SeriesGone),
         (command_pb2.Operation(), {"write_one": {"series": 8}}, errors.SeriesGone),
         (command_pb2.Operation(), {"write_one": {"series": 1 << 40}}, errors.SeriesGone),
-        (command_pb2.Operation(), {"write_one": {"series": 3}}, errors.InvalidArgument),
+        (command_pb2.Operation(), {"write_one": {"series": 3}}, errors.SeriesGone),
     ],
 )
 def test_a_write_to_an_unknown_series_or_the_wrong_kind_is_refused(

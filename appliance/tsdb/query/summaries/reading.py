@@ -139,11 +139,15 @@ class SummarizedRead:
                 self._check()
                 if not self._is_worth_decoding(stored, key, record):
                     continue
-                if waiting and (span.first > reached + 1 or _row_count(waiting) >= ROWS_AT_ONCE):
+                whole = decode_summaries(key, record)
+                if waiting and (
+                    span.first > reached + 1
+                    or _row_count(waiting) >= ROWS_AT_ONCE
+                    or whole.has_integers != waiting[0].has_integers
+                ):
                     yield join_summaries(waiting)
                     waiting = []
                 reached = span.last
-                whole = decode_summaries(key, record)
                 if (rows := whole.part(whole.meeting(stored.first, stored.last))).row_count:
                     waiting.append(rows)
         if waiting:
