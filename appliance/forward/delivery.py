@@ -24,7 +24,6 @@ from appliance.forward.receiver import (
     TooLarge,
 )
 from appliance.forwarding import Cause
-from appliance.times.nanoseconds import TIME_MIN
 
 REFUSALS_IN_A_ROW_MAX: Final = 20
 """The most single lines refused in a row, before the receiver must show that it takes their series at all."""
@@ -36,13 +35,15 @@ Lines = Mapping[SeriesKey, Sequence[str]]
 
 
 class Skipped(Struct, frozen=True):
-    """Lines that the receiver refuses for good: one that is known, or at least `count`."""
+    """Some lines, of which the receiver refuses at least `count` for good."""
 
     refusal: Refused
-    line: str = ""
+    lines: Sequence[str]
     count: int = 1
-    first_ns: int = TIME_MIN
-    """No skipped line has an earlier time."""
+
+    @property
+    def first_ns(self) -> int:
+        return min(map(_time_of, self.lines))
 
 
 class Outcome(Struct):
@@ -172,12 +173,11 @@ class _Attempt:
         old_count = bisect_left(times, True, key=is_within) if is_within(times[-1]) else len(times)
         if not old_count:
             return False
-        count = 0
+        old: list[str] = []
         for key in keys:
-            kept = [line for line in self._lines[key] if _time_of(line) > times[old_count - 1]]
-            count += len(self._lines[key]) - len(kept)
-            self._lines[key] = kept
-        self._outcome.skipped.append(Skipped(refusal, count=count, first_ns=times[0]))
+            old += (line for line in self._lines[key] if _time_of(line) <= times[old_count - 1])
+            self._lines[key] = [line for line in self._lines[key] if _time_of(line) > times[old_count - 1]]
+        self._outcome.skipped.append(Skipped(refusal, old, len(old)))
         return True
 
     def _judge_partial_write(self, key: SeriesKey, refusal: PartlyRefused) -> None:
@@ -188,8 +188,7 @@ class _Attempt:
             self._outcome.refused[key] = refusal
 
     def _skip_part(self, lines: Sequence[str], refusal: PartlyRefused) -> None:
-        first_ns = min(map(_time_of, lines))
-        self._outcome.skipped.append(Skipped(refusal, count=refusal.count, first_ns=first_ns))
+        self._outcome.skipped.append(Skipped(refusal, lines, refusal.count))
         self._outcome.line_count += max(len(lines) - refusal.count, 0)
 
     def _samples_of(self, key: SeriesKey) -> list[str]:
@@ -216,7 +215,7 @@ class _Attempt:
             if refusal is None:
                 samples, is_taken = [part[-1]], True
             else:
-                suspects.append(Skipped(refusal, part[0], first_ns=_time_of(part[0])))
+                suspects.append(Skipped(refusal, part))
                 if pending and len(suspects) < suspects_max:
                     continue
                 # A line at the end may be bad like any other. Only a long run puts the series in doubt again.
@@ -230,7 +229,7 @@ class _Attempt:
         self._outcome.skipped += skipped
 
     def _takes_any(self, samples: list[str], suspects: list[Skipped]) -> bool:
-        refused = {suspect.line for suspect in suspects}
+        refused = {suspect.lines[0] for suspect in suspects}
         candidates = (line for line in dict.fromkeys(samples) if line not in refused)
         return any(self._post([line], is_sample=True) is None for line in candidates)
 

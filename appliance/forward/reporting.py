@@ -16,6 +16,8 @@ from appliance.forward.marks import SeriesKey
 from appliance.forward.pacing import RefusedSeries
 from appliance.forward.receiver import Failure, Rejection
 from appliance.forwarding import NAMED_SERIES_MAX, SECRET_ADVICE, Cause, ForwardStatus, cause_text
+from appliance.limits import MIB
+from appliance.util.bounded_cache import BoundedCache
 from appliance.util.plural import counted
 
 REFUSALS_SHOWN: Final = 10
@@ -23,6 +25,10 @@ REFUSALS_SHOWN: Final = 10
 
 REFUSAL_INTERVAL_S: Final = 600.0
 """The time between two messages of one kind, after the first REFUSALS_SHOWN."""
+
+COUNTED_BYTES_MAX: Final = 8 * MIB
+COUNTED_LINE_BYTES: Final = 200
+"""The memory for the hashes of the last refused lines, and that of one."""
 
 RESEND_ADVICE: Final = "When you have mended the cause, send them again with --from TIME"
 
@@ -84,6 +90,9 @@ class Reporter:
         self._failing_since: tuple[float, int] | None = None
         self._last_refusal: Failure | None = None
         self._last_refusal_ns = 0
+        self._counted: BoundedCache[int, bool] = BoundedCache(COUNTED_BYTES_MAX)
+        """The lines that count as refused already. They come again with unproven readings, or in a merged mark."""
+
         self._refusals = _RateLimit()
         self._series_changes = _RateLimit()
         self._losses = _RateLimit()
@@ -219,20 +228,26 @@ class Reporter:
         )
 
     def _skipped(self, skipped: Skipped) -> None:
-        self.refused_count += skipped.count
+        hashes = list(map(hash, skipped.lines))
+        new_count = skipped.count - sum(1 for one in hashes if self._counted.get(one))
+        if new_count <= 0:
+            return
+        for one in hashes:
+            self._counted.put(one, True, COUNTED_LINE_BYTES)
+        self.refused_count += new_count
         totals, cause = self.totals, skipped.refusal.failure.cause
         if cause is not Cause.BEYOND_RETENTION:
-            self.mendable_count += skipped.count
+            self.mendable_count += new_count
         if not totals.refusal_causes or skipped.first_ns < totals.earliest_refused_time:
             totals.earliest_refused_time = skipped.first_ns
         name = cause.name.lower()
         totals.refusal_causes = (*(one for one in totals.refusal_causes if one != name), name)
-        totals.refused_count += skipped.count
+        totals.refused_count += new_count
         totals.last_refused_unix_nano = self._time_ns()
         if not self._refusals.allows(self._monotonic()):
             return
         reason = self.reason(skipped.refusal)
-        text = f"{skipped.line.strip()}: {reason}" if skipped.line else reason
+        text = f"{skipped.lines[0].strip()}: {reason}" if len(skipped.lines) == 1 else reason
         count = self._refusals.count
         times = f", {count:,} times so far" if count > REFUSALS_SHOWN else ""
         self.say(f"{self.receiver} refuses readings for good{times}: {text}")

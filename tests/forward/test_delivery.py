@@ -59,7 +59,7 @@ def test_bad_lines_are_skipped_and_the_others_are_taken_once(bad):
     receiver = refusing(bad)
     outcome = deliver(receiver, {KEY: LINES}, {})
     assert receiver.taken == [line for line in LINES if line not in bad]
-    assert ([skipped.line for skipped in outcome.skipped], outcome.refused) == (bad, {})
+    assert ([line for skipped in outcome.skipped for line in skipped.lines], outcome.refused) == (bad, {})
 
 
 def test_a_long_run_of_bad_lines_does_not_hold_up_the_rest_of_its_series():
@@ -183,8 +183,9 @@ def test_an_outage_is_reported_once():
 def test_refusals_that_go_on_are_still_shown_from_time_to_time():
     said, clock = [], [0]
     reporter = reporter_of(said, clock)
-    for clock[0] in [0] * 30 + [600]:
-        reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "partial write"))]))
+    for number, clock[0] in enumerate([0] * 30 + [600]):
+        lines = [f"m value={value} {number}\n" for value in (1, 2)]
+        reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "partial write"), lines)]))
     assert said[REFUSALS_SHOWN + 1 :] == ["big refuses readings for good, 31 times so far: partial write"]
 
 
@@ -193,6 +194,6 @@ def test_an_unattended_run_does_not_quote_the_receiver():
     reporter = reporter_of(said, [0], quotes_receiver=False)
     reporter.failed(NotTaken(Failure(Cause.HTTP_STATUS, 401), "bad token secret"))
     reporter.series_refused(KEY, Refused(BAD, "secret"))
-    reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "secret"), LINES[0])]))
+    reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "secret"), LINES[:1])]))
     assert "status 401" in said[0]
     assert "secret" not in "".join(said)

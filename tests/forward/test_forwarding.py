@@ -12,6 +12,7 @@ from appliance.forward.marks import EXTRA_SPANS_MAX, USUAL_SPANS, Marks, Span
 from appliance.state.operations import delete_series
 from appliance.times.nanoseconds import TIME_MAX
 from tests.forward.model import BEGIN_NS, SECOND, World
+from tests.state.fakes import seeds
 
 pytestmark = pytest.mark.slow
 
@@ -194,9 +195,22 @@ def test_a_refused_series_is_tried_ever_more_rarely_and_loses_nothing():
     assert (world.has_arrived(), world.forwarding.status.refused_series) == (True, ())
 
 
-def test_a_long_run_of_bad_lines_is_passed_also_on_a_link_that_is_cut(monkeypatch):
-    # The retry delays decide which requests are cut. A line that is refused again after a cut counts again.
-    monkeypatch.setattr("appliance.forward.pacing.random", Random(0))
+def test_a_refused_line_counts_once_though_it_is_sent_again_with_unproven_readings():
+    world = started(syncs_first=False)
+    world.receiver.refuses = lambda line: "value=-1.0" in line
+    world.write({DOOR: {BEGIN_NS + at: value for at, value in enumerate([1.0, -1.0, 3.0])}})
+    world.run(3)
+    assert world.forwarding.status.refused_count == 1
+    world.receiver.crash()
+    world.run(60)
+    assert any("sending again" in said for said in world.said)
+    assert (len(world.receiver.series()[DOOR]), world.forwarding.status.refused_count) == (2, 1)
+
+
+@pytest.mark.parametrize("seed", seeds(30, 300))
+def test_a_long_run_of_bad_lines_is_passed_also_on_a_link_that_is_cut(seed, monkeypatch):
+    # The retry delays decide which requests are cut.
+    monkeypatch.setattr("appliance.forward.pacing.random", Random(seed))
     world = World()
     world.receiver.cut_every_s = 2
     world.receiver.refuses = lambda line: int(line.split()[2]) < BEGIN_NS - 15 * DAY
