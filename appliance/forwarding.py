@@ -33,6 +33,10 @@ _CAUSE_CHARACTERS_MAX: Final = 32
 _CAUSES_MAX: Final = 16
 
 
+def has_secret_parameter(query: str) -> bool:
+    return any(name in SECRET_PARAMETERS for name, _ in parse_qsl(query))
+
+
 def database_of(path: str, query: str) -> str:
     """Return what identifies a database at its server: a URL's path and query, canonical and without credentials."""
     pairs = sorted(pair for pair in parse_qsl(query) if pair[0] not in _NOT_OF_THE_DATABASE)

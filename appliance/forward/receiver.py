@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 
 from appliance.forward.lines import Dialect
-from appliance.forwarding import SECRET_PARAMETERS, Cause, database_of
+from appliance.forwarding import Cause, database_of, has_secret_parameter
 from appliance.host.http.client import Answer, HttpConnection
 from appliance.names.sites import FROM_HEADER, INTEGERS_HEADER, REACHES_CHARACTERS_MAX, REACHES_HEADER, Site
 from appliance.tools.influx_address import PORT, basic_login, split_address
@@ -134,8 +134,7 @@ class Receiver(Struct, frozen=True):
 
     @property
     def has_secret(self) -> bool:
-        parameters = parse_qsl(self.path.partition("?")[2])
-        return bool(self.authorization) or any(name in SECRET_PARAMETERS for name, _ in parameters)
+        return bool(self.authorization) or has_secret_parameter(self.path.partition("?")[2])
 
     @property
     def database(self) -> str:

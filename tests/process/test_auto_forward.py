@@ -98,6 +98,29 @@ def test_its_url_edits_a_named_receiver_and_keeps_its_options(node: Node, receiv
     assert "give --name" in auto_forward(node, "on", receiver.url, status=2)
 
 
+@pytest.mark.parametrize("is_probe_open", [False, True])
+@pytest.mark.parametrize("user", ["", "anna@"])
+def test_an_edit_keeps_the_secret_and_another_url_does_not_get_it(
+    node: Node, receiver: LineReceiver, user: str, is_probe_open: bool
+) -> None:
+    url = receiver.url.replace("//", f"//{user}")
+    on = ("auto-forward", "on", url, "--name", "big", "-e", node.socket, "--timeout", "60s")
+    with Command(*on, settings={"INFLUX_PASSWORD" if user else "INFLUX_TOKEN": "hush"}) as command:
+        command.wait()
+    secret = receiver.requests[0][1]
+    receiver.answer = lambda lines: (
+        TAKEN if receiver.requests[-1][1] == secret or (is_probe_open and not lines) else (401, "who?")
+    )
+    assert "it keeps its secret" in auto_forward(node, "on", url, "--interval", "1s")
+    write(node, "hall", "temperature", [1.0])
+    wait_for("the reading", lambda: receiver.lines)
+
+    with line_receiver() as other:
+        assert "its secret is erased" in auto_forward(node, "on", other.url, "--name", "big")
+        wait_for("the reading at the other", lambda: other.lines)
+        assert {authorization for _, authorization in other.requests} == {""}
+
+
 def test_a_follower_shows_the_present_state_or_says_that_it_does_not_know(
     start_cluster, receiver: LineReceiver
 ) -> None:

@@ -20,8 +20,8 @@ from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
 from appliance.api.services.cluster import AskPeers, peers_wait_s
-from appliance.errors import InvalidArgument, PermissionDenied
-from appliance.forwarding import KEY_PREFIX, ForwardStatus, database_of, failure_text
+from appliance.errors import ConditionFailed, InvalidArgument, PermissionDenied
+from appliance.forwarding import KEY_PREFIX, ForwardStatus, database_of, failure_text, has_secret_parameter
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode
 from appliance.node.status.forwarding import is_overdue, statuses_in
@@ -92,6 +92,10 @@ class AutoForwardService(Service):
         await read_barrier(self._node, context)
         table = self._node.state.settings.forwarding
         before = table.receivers.get(receiver.name)
+        if request.keeps_secret:
+            if before is None or not _can_keep_secret(before, receiver.url):
+                raise ConditionFailed(f"{receiver.name} has no secret for this URL: nothing was changed")
+            receiver = replace(receiver, token=before.token, password=before.password)
         if (
             before
             and before.position_id == receiver.position_id
@@ -102,6 +106,7 @@ class AutoForwardService(Service):
             changed=before != receiver or request.HasField("start_unix_nano"),
             had_position=table.has_position(receiver.position_id),
             has_replaced_other=before is not None and before.position_id != receiver.position_id,
+            has_erased_secret=before is not None and _has_secret(before) and not _has_secret(receiver),
         )
         adopt_key = ""
         if request.adopt_name and not response.had_position:
@@ -237,6 +242,15 @@ def _checked_receiver(request: auto_forward_pb2.StartAutoForwardRequest) -> Stor
     return StoredReceiver.of(receiver.message())
 
 
+def _can_keep_secret(receiver: StoredReceiver, url: str) -> bool:
+    """Return whether a stored token or password may go to a URL. Behind a proxy, any other may be another server."""
+    return url == receiver.url and bool(receiver.token or receiver.password)
+
+
+def _has_secret(receiver: StoredReceiver) -> bool:
+    return bool(receiver.token or receiver.password) or has_secret_parameter(urlsplit(receiver.url).query)
+
+
 def _database(url: str) -> str:
     try:
         parts = urlsplit(url)
@@ -279,6 +293,7 @@ def _receiver_message(
         has_ca=bool(receiver.ca),
         ca=receiver.ca,
         has_database=bool(url) and _database(url) == _database(receiver.url),
+        can_keep_secret=_can_keep_secret(receiver, url),
         status=status.message() if status else None,
         last_error=failure_text(status) if status else "",
         is_overdue=current is not None and is_overdue(current, now_ns, receiver.interval_nano),

@@ -167,9 +167,9 @@ def on(
     from a pipe, or takes it from INFLUX_TOKEN or INFLUX_PASSWORD. With - in place of URL it reads the URL from stdin,
     which keeps a secret in it from other users.
 
-    Type the command again to change the secret or an option. It needs the secret each time. The options that you leave
-    out stay. So does the position, unless you change the database, --sensor, --metric, --tag or --as-written. A new
-    receiver starts from the position of an equal `raftberry forward`.
+    Type the command again to change the secret or an option. With the same URL, the secret stays unless you give a new
+    one. The options that you leave out stay. So does the position, unless you change the database, --sensor, --metric,
+    --tag or --as-written. A new receiver starts from the position of an equal `raftberry forward`.
 
     \b
     Example: sudo raftberry auto-forward on 'https://big.example.org:8086/write?db=home'
@@ -199,7 +199,7 @@ def on(
     attempt = partial(
         _try, cluster_id_of(connection), reaches.append, allows_loopback=earlier.allows_loopback
     )
-    settings = _try_with_secret(wanted, attempt)
+    settings = _try_with_secret(wanted, attempt, can_keep=stored.can_keep_secret)
     name = stored.name
     keys = ClusterKeys(connection)
     # An owner who names a receiver only now has run `forward` under the default name.
@@ -215,6 +215,7 @@ def on(
         destination=settings.destination,
         adopt_name=next((one for one in adopt_names if find_head(keys, one)), ""),
         reaches="".join(reaches),
+        keeps_secret=stored.can_keep_secret and not (wanted.token or wanted.password),
     )
     response = connection.call(START_AUTO_FORWARD, request)
     # Of two clusters that close a circle at once, the later one finds the other's `reaches` only now.
@@ -238,6 +239,13 @@ def on(
 def _note_start(
     request: auto_forward_pb2.StartAutoForwardRequest, response: auto_forward_pb2.StartAutoForwardResponse
 ) -> None:
+    if request.keeps_secret:
+        note("it keeps its secret")
+    if response.has_erased_secret:
+        note(
+            "warning: its secret is erased, because the URL has changed. If the receiver needs one, type the command "
+            "again with it"
+        )
     if response.has_replaced_other:
         note(
             f"warning: {request.name} stood for another database or other readings, which are not forwarded any more. "
@@ -265,13 +273,17 @@ def _try(
 
 
 def _try_with_secret(
-    stored: StoredReceiver, attempt: Callable[[Settings], tuple[Failure | None, str]]
+    stored: StoredReceiver, attempt: Callable[[Settings], tuple[Failure | None, str]], *, can_keep: bool
 ) -> Settings:
-    """Try the receiver, and ask for a secret if it wants one and has got none. The secret is added to `stored`."""
+    """Try the receiver, and ask for a secret if it wants one and has got none. The secret is added to `stored`.
+
+    can_keep: the cluster has a secret for this URL, which no command can read. The answer may then be empty.
+    """
+    hint = " (empty keeps the stored one)" if can_keep else ""
     _settings(stored)  # A wrong URL is refused before any question.
     has_user = bool(urlsplit(stored.url).username) and not stored.token
     if has_user:
-        stored.password = os.environ.get("INFLUX_PASSWORD", "") or _ask("Password")
+        stored.password = os.environ.get("INFLUX_PASSWORD", "") or _ask(f"Password{hint}")
     while True:
         settings = _settings(stored)
         failure, reason = attempt(settings)
@@ -279,12 +291,14 @@ def _try_with_secret(
             return settings
         wants_secret = failure.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
         if wants_secret and not (has_user or stored.token):
-            stored.token = _ask("Token").strip()
+            stored.token = _ask(f"Token{hint}").strip()
             if stored.token:
                 continue
+        if wants_secret and can_keep and not (stored.token or stored.password):
+            return settings
         advice = ""
         if wants_secret:
-            advice = "; check the secret and the URL's path. A script pipes the secret in, also for an edit"
+            advice = "; check the secret and the URL's path. A script pipes the secret in"
         elif failure.cause is Cause.CIRCLE:
             advice = _CIRCLE_ADVICE
         elif failure.cause is Cause.NEEDS_TLS:

@@ -64,6 +64,19 @@ async def test_no_answer_and_no_log_line_has_a_secret(owner: Api, caplog: pytest
     assert "hush" not in f"{started}{shown}{caplog.text}"
 
 
+@pytest.mark.parametrize(
+    "url", ["https://anna@other.example/hush/write?p=hush", "https://anna@big.example/other/write?p=hush"]
+)
+async def test_a_stored_secret_is_kept_only_for_its_own_url(node: MemoryNode, owner: Api, url: str) -> None:
+    await owner.call(START_AUTO_FORWARD, **CENTRE)
+    edit = {"name": "centre", "keeps_secret": True}
+    assert not (await owner.call(START_AUTO_FORWARD, **edit, url=CENTRE["url"])).changed
+    with pytest.raises(grpc.aio.AioRpcError, match="no secret for this URL"):
+        await owner.call(START_AUTO_FORWARD, **edit, url=url)
+    stored = node.state.settings.forwarding.receivers["centre"]
+    assert (stored.url, stored.token) == (CENTRE["url"], "hush")
+
+
 async def test_a_raw_position_shows_as_the_option_until_that_is_turned_off(
     node: MemoryNode, owner: Api
 ) -> None:
