@@ -38,6 +38,7 @@ from raftberry_grpc import Client, Reading, channels, checks, connection, endpoi
 from raftberry_grpc.client import Aggregate
 from tests.cli.served_node import served_cluster
 from tests.clients.fake_node import fake_node
+from tests.mounts import mount_namespace
 from tests.process.support.nodes import ROOT, free_address, wait_for
 
 T = 1_700_000_040 * 10**9
@@ -573,9 +574,9 @@ def test_sigterm_sends_the_last_readings_without_an_interval_or_a_spool(node):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["cat /dev/zero > disk/log", "mount -o remount,ro disk"])
+@pytest.mark.parametrize("fault", ["head -c 2M /dev/zero > disk/log", "mount -o remount,ro disk"])
 def test_a_full_or_read_only_disk_gives_up_its_spool_and_stops_no_client(node, tmp_path, fault):
-    apart = ["unshare", "--map-root-user", "--mount"]
+    apart = mount_namespace(tmp_path)
     program = f"""if True:
         import os, raftberry_grpc
         assert os.system("mkdir disk && mount -t tmpfs -o size=2m disk disk") == 0
