@@ -30,6 +30,7 @@ from raftberry_grpc import (
     forks,
     locks,
 )
+from raftberry_grpc.members import Members
 from tests.cli.served_node import served_cluster
 from tests.process.support.nodes import wait_for
 
@@ -326,6 +327,20 @@ def test_a_lock_is_taken_and_released_at_the_node_to_which_its_wait_has_moved():
                 nodes[0].calls.clear()
             waiter.result().release()
         assert nodes[0].calls == []
+
+
+def test_a_lock_proves_its_second_node_by_a_channel_that_is_open():
+    with served_cluster(2) as nodes, Client(nodes[0].address, spool=None) as client:
+        client._members = Members([nodes[0].address], "", None)
+        list_nodes(nodes, [nodes[1].address])
+        client.lock("lock", ttl_s=HOUR_S).release()
+        nodes[0].calls.clear()
+        nodes[1].calls.clear()
+        client.lock("lock", ttl_s=HOUR_S).release()
+        assert [node.calls for node in nodes] == [
+            ["ListEndpoints", "Transact", "Transact"],
+            ["ListEndpoints"],
+        ]
 
 
 def test_a_lock_learns_of_a_node_that_joins_later(monkeypatch):

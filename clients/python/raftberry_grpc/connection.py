@@ -386,6 +386,11 @@ class Connection:
         if self.is_aborted:
             self.close()
 
+    def other_addresses(self) -> list[str]:
+        """Return the addresses that have a channel, but for the preferred one."""
+        step = self._rounds.preferred
+        return [address for address in list(self._channels) if not step or address != step.address]
+
     def note_success(self, address: str) -> None:
         """End a round whose call this address has served."""
         self.prefer(address)

@@ -10,6 +10,7 @@ import random
 import threading
 import time
 from contextlib import suppress
+from itertools import chain
 from typing import Any, Final
 
 from raftberry_client import PROMPT, Column, Haste
@@ -181,7 +182,8 @@ class LockNodes:
 def _reaches_any(connection: Connection, member_ids: set[int]) -> bool:
     """Return whether one of these members answers this connection's calls."""
     request = LIST_ENDPOINTS.request(with_ids=True)
-    for address in connection.round(Refusals()):
+    # A round would also dial the members that have no channel yet.
+    for address in chain(connection.other_addresses(), connection.round(Refusals())):
         with suppress(errors.RaftberryError), connection.watching(address):
             listed = connection.call_at(address, LIST_ENDPOINTS, request, timeout_s=SLOW_CONNECT_TIMEOUT_S)
             if listed.member_id in member_ids:
