@@ -42,6 +42,7 @@ QUANTITIES: Final = {
     "writes": Quantity("writes", "1/s", is_better_high=True),
     "cpu-write": Quantity("CPU of all nodes per write", "µs"),
     "flushes": Quantity("flushes of each node", "1/s"),
+    "flush-count": Quantity("each node", "flushes"),
     "p50": Quantity("p50", "ms"),
     "p99": Quantity("p99", "ms"),
     "cpu": Quantity("CPU of all nodes per 100,000 readings", "s"),
