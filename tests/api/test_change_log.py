@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 from google.protobuf.descriptor import Descriptor
 
-from appliance.api import change_log, key_changes
+from appliance.api import change_log
+from appliance.api.keys import key_changes
 from appliance.errors import OutcomeUnknown
 from appliance.host.journald import FIELDS_MAX, fields_of
 from appliance.node.access.access import Access

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import grpc
 from grpc import aio
 
-from appliance.api import lock_attempts
+from appliance.api.keys import lock_attempts
 from appliance.errors import Overloaded
 from appliance.rpc.methods import TRANSACT
 from tests.api.harness import reason_of, serving

@@ -12,7 +12,7 @@ from appliance.api import convert, validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, read_barrier
 from appliance.api.columns import MESSAGE_BYTES_TARGET, grouped
-from appliance.api.key_changes import KeyChanges
+from appliance.api.keys.key_changes import KeyChanges
 from appliance.api.watching import FanOut, KeyFilter, run_watch
 from appliance.errors import InvalidArgument, NotFound
 from appliance.node.reads.scan import capture

@@ -11,7 +11,7 @@ from typing import Final
 from api.v1 import key_value_pb2, raft_pb2
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns, read_barrier
-from appliance.api.key_changes import KeyChanges
+from appliance.api.keys.key_changes import KeyChanges
 from appliance.errors import ConditionFailed, NotApplied
 from appliance.model import Member
 from appliance.node.standby import AnyNode

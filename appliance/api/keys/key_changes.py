@@ -12,7 +12,7 @@ from typing import Final
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, deadline_ns
 from appliance.api.change_log import log_key_change, peer_of_call
-from appliance.api.lock_attempts import LockAttempts
+from appliance.api.keys.lock_attempts import LockAttempts
 from appliance.errors import NotApplied, PermissionDenied
 from appliance.node.access.access import Caller
 from appliance.node.standby import AnyNode

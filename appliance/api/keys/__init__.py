@@ -1,0 +1,1 @@
+"""The way of a change of keys from a call to the log."""
