@@ -6,6 +6,7 @@ Values are bytes. They are shown as text where they are UTF-8, else as base64 wi
 from __future__ import annotations
 
 import base64
+import importlib
 import math
 import shutil
 import sys
@@ -53,6 +54,9 @@ EVENT_COLUMNS: Final = ("event", "key", "value", "mod_revision", "index", "chang
 GRACE_SHARE: Final = 0.1
 GRACE_S_MAX: Final = 10.0
 """The time between SIGTERM and SIGKILL for a program that has lost its lock: half of what is left of the ttl."""
+
+IMPORTED_AT_FIRST_USE: Final = ("encodings.idna", "grpc._channel")
+"""Modules that libraries import late. A lock runs for months, and by then an upgrade may have deleted them."""
 
 if_revision_option = click.option(
     "--if-mod-revision",
@@ -278,6 +282,8 @@ def lock_key(
     # Otherwise a standby would find its mistake on the day that it has to take over.
     if shutil.which(program[0]) is None:
         raise click.BadParameter(f"{program[0]} is not found, or is not executable.", param_hint="PROGRAM")
+    for name in IMPORTED_AT_FIRST_USE:
+        importlib.import_module(name)
     context = click.get_current_context()
     guardian = Guardian(
         program,
