@@ -28,8 +28,11 @@ Show a trace instead of one line when a command fails.
 .I /usr/share/doc/raftberry/docs
 The manual. script/install puts it below /usr/local.
 .br
+.I /usr/lib/raftberry
+The libraries of the executable, which the package unpacks when it is installed.
+.br
 .I /dev/shm
-The executable unpacks itself there, 100 MB, and removes that when it ends. It must not be mounted noexec.
+Without that folder, the executable unpacks itself there at each start. It must then not be mounted noexec.
 .SH SERVICE
 .nf
 systemctl status raftberry                 role, term, leader, readings per second, what is wrong

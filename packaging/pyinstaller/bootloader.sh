@@ -4,6 +4,7 @@ set -euo pipefail
 recipe=$(dirname "$(realpath "$0")")
 cd "$1"
 patch --strip=1 --fuzz=0 --forward --batch --quiet <"$recipe/bootloader.patch"
+cp "$recipe"/installed_folder.[ch] src/
 CFLAGS="-fstack-protector-strong" python3 waf configure build_release >log 2>&1 || { cat log >&2; exit 1; }
 # --whole-archive, --export-dynamic: the bootloader and the extension modules look Python's functions up by name.
 # libexpat.a: a minimal Debian has no libexpat, and a copy inside the executable would be unpacked too late.

@@ -12,6 +12,9 @@ import sys
 import time
 from pathlib import Path
 
+UNPACKED_IN = Path("/dev/shm")
+"""`runtime_tmpdir` of raftberry.spec. This run may use the installed folder instead, which is never removed."""
+
 YOUNG_S = 60.0
 """The age below which a directory may still be unpacking, without a process yet. That takes seconds at most."""
 
@@ -64,4 +67,4 @@ def _directories_in_use(processes: Path) -> set[bytes]:
 
 
 if hasattr(sys, "_MEIPASS"):
-    remove_leftovers(Path(sys._MEIPASS).parent)
+    remove_leftovers(UNPACKED_IN)

@@ -1,6 +1,7 @@
 # PyInstaller's recipe for the one executable `raftberry`. Run by script/build inside a clean Debian bookworm root.
 # The alternatives that `script/build --measure` compares it with are made only when RAFTBERRY_SHAPES=all; the reasons
 # are in packaging/README.md.
+import hashlib
 import math
 import os
 import sys
@@ -33,6 +34,10 @@ OF_THE_SYSTEM = (
 
 # Linked in by bootloader.sh. PyInstaller's own bootloader cannot start without them, so no build falls back to it.
 IN_THE_BOOTLOADER = ("libpython3", "libexpat.so")
+
+# PyInstaller's hooks for the workers of multiprocessing, for source files and for lists of modules. The program uses
+# none of these, and each command would pay for the hooks' imports.
+UNNEEDED_HOOKS = ("pyi_rth_multiprocessing", "pyi_rth_inspect", "pyi_rth_pkgutil")
 
 UNPACKED_BYTES_MAX = 70_000_000
 PAGE_BYTES = 16_384  # of a Raspberry Pi 5
@@ -77,6 +82,7 @@ analysis.datas = [
 ]
 
 analysis.binaries = [one for one in analysis.binaries if not one[0].startswith(OF_THE_SYSTEM + IN_THE_BOOTLOADER)]
+analysis.scripts = [one for one in analysis.scripts if one[0] not in UNNEEDED_HOOKS]
 
 unpacked_bytes = PAGE_BYTES * sum(
     math.ceil(os.path.getsize(path) / PAGE_BYTES)
@@ -91,6 +97,13 @@ if unpacked_bytes > UNPACKED_BYTES_MAX:
 ZlibArchiveWriter._COMPRESSION_LEVEL = 0
 pyz = PYZ(analysis.pure)
 
+# The name of the folder into which the package unpacks this build (installed_folder.c).
+build_hash = hashlib.sha256(Path(pyz.name).read_bytes())
+for name, source, kind in sorted(analysis.binaries + analysis.datas):
+    content = source.encode() if kind == "SYMLINK" else Path(source).read_bytes()
+    build_hash.update(name.encode() + hashlib.sha256(content).digest())
+build_option = (f"pyi-build-id {build_hash.hexdigest()[:16]}", "", "OPTION")
+
 # strip=False: script/build has stripped the libraries, all but those that wheels bring along as `NAME.libs`; strip
 # breaks these (their load commands were moved by patchelf).
 # upx=False: it costs start time and memory (no page is shared), and the .deb is compressed anyway.
@@ -101,10 +114,10 @@ COMMON = {"strip": False, "upx": False, "console": True}
 AS_IT_IS = dict.fromkeys(("BINARY", "DATA", "EXECUTABLE", "EXTENSION", "PYZ", "SPLASH", "SYMLINK"), False)
 AS_IT_IS |= {"PYMODULE": True, "PYSOURCE": True}
 
-# /dev/shm is memory on every Linux, for everybody, and may hold programs: no command writes to the card. The service
-# has one of its own, which goes with it (packaging/systemd).
+# Without the installed folder, it unpacks into /dev/shm. That is memory on every Linux, for everybody, and may hold
+# programs: no command writes to the card. The service has one of its own, which goes with it (packaging/systemd).
 EXE(
-    pyz, analysis.scripts, analysis.binaries, analysis.datas,
+    pyz, analysis.scripts, analysis.binaries, analysis.datas, [build_option],
     name="raftberry", cdict=AS_IT_IS, runtime_tmpdir="/dev/shm", **COMMON,
 )
 

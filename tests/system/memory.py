@@ -1,7 +1,7 @@
 """Measures the memory of an installed node. Run by script/check system.
 
-The figure is what the node takes from the column `available` of `free`: the anonymous memory of its processes, and the
-unpacked executable. Pages of files are left out, because the kernel takes them back when it needs them.
+The figure is what the node takes from the column `available` of `free`: the anonymous memory of its processes, and what
+it has unpacked into /dev/shm. Pages of files are left out, because the kernel takes them back when it needs them.
 """
 
 from __future__ import annotations
@@ -29,9 +29,7 @@ PUBLISH: Final = (
 def memory_mb(machine: Machine, when: str) -> float:
     """Print and return the memory of the service."""
     own, unpacked = machine.memory_bytes()["RssAnon"] / 1e6, machine.unpacked_bytes() / 1e6
-    print(
-        f"{when}: {own + unpacked:.0f} MB, of which the unpacked executable takes {unpacked:.0f}", flush=True
-    )
+    print(f"{when}: {own + unpacked:.0f} MB", flush=True)
     return own + unpacked
 
 

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.timeout(1_800)
 
 FULL_DISK_BYTES = 640 << 20
 """The size of a data disk: above storage.disk_free_min, below which a node takes no writes."""
+INSTALLED = "/usr/lib/raftberry"
 A_YEAR_S = 365 * 24 * 3_600
 
 
@@ -84,6 +85,15 @@ def wait_until_back(machine: Machine) -> float:
     return wait_until(f"{machine.name} is back", is_back)
 
 
+def assert_runs_from_installed_folder(machine: Machine) -> None:
+    (build,) = machine.sh("ls", INSTALLED).split()
+    maps = machine.sh("sh", "-c", "for each in $(ps -u raftberry -o pid=); do cat /proc/$each/maps; done")
+    libraries = [line for line in maps.splitlines() if f" {INSTALLED}/{build}/" in line]
+    assert libraries
+    assert not any(line.endswith("(deleted)") for line in libraries)
+    assert machine.unpacked_bytes() == 0
+
+
 def test_apt_installs_by_name_from_the_signed_repository(house: House) -> None:
     house.publish(os.environ["RAFTBERRY_PACKAGE"])
     for machine in house.pis:
@@ -109,7 +119,8 @@ def test_a_fresh_installation_is_a_usable_cluster_of_one(house: House) -> None:
 def test_a_command_leaves_nothing_and_writes_nothing_to_the_card(house: House) -> None:
     machine = house.machines["pi-1"]
     assert machine.sh("sh", "-c", "stat -f -c %T /dev/shm").strip() == "tmpfs"
-    machine.sh("raftberry", "version")
+    # A copy has no installed folder.
+    machine.sh("sh", "-c", "cp /usr/bin/raftberry /root/copy && /root/copy version && rm /root/copy")
     assert machine.sh("find", "/dev/shm", "/tmp", "/var/tmp", "-name", "_MEI*").strip() == ""
 
 
@@ -127,14 +138,31 @@ def test_the_unit_hides_nothing_that_the_node_reports(house: House) -> None:
     assert {"raftberry_clock_synchronized", "process_start_time_seconds", "process_open_fds"} <= names
 
 
-def test_the_unpacked_executable_takes_at_most_70_mb(house: House) -> None:
-    size_bytes = house.machines["pi-1"].unpacked_bytes()
-    print(f"unpacked: {size_bytes / 1e6:.1f} MB")
-    assert 0 < size_bytes <= 70_000_000
+def test_the_service_and_a_users_command_run_from_the_installed_folder(house: House) -> None:
+    machine = house.machines["pi-1"]
+    assert_runs_from_installed_folder(machine)
+    as_user = "runuser", "-u", "nobody", "--", "env", "LD_DEBUG=files"
+    assert f"calling init: {INSTALLED}/" in machine.sh(*as_user, "raftberry", "version", with_errors=True)
 
 
-def test_a_node_with_a_house_takes_at_most_200_mb(house: House) -> None:
-    assert max(memory.measure(house.machines["pi-2"])) <= 200
+def test_a_service_with_an_incomplete_folder_unpacks_into_memory_of_its_own(house: House) -> None:
+    machine = house.machines["pi-1"]
+    machine.sh("sh", "-c", f"rm {INSTALLED}/*/base_library.zip")
+    machine.sh("systemctl", "restart", "raftberry")
+    before = restarts(machine)
+    machine.sh("systemctl", "kill", "-s", "KILL", "raftberry")
+    wait_until("systemd restarts it", lambda: restarts(machine) > before)
+    wait_until_back(machine)
+    # What the killed process had unpacked is gone.
+    assert 0 < machine.unpacked_bytes() <= 70_000_000
+    assert machine.sh("find", "/dev/shm", "-name", "_MEI*").strip() == ""
+    machine.sh("dpkg-reconfigure", "raftberry")
+    wait_until_back(machine)
+    assert_runs_from_installed_folder(machine)
+
+
+def test_a_node_with_a_house_takes_at_most_150_mb(house: House) -> None:
+    assert max(memory.measure(house.machines["pi-2"])) <= 150
 
 
 def test_the_executables_libraries_do_not_break_the_programs_that_it_calls(house: House) -> None:
@@ -163,7 +191,7 @@ def test_auto_forward_works_within_the_sandbox_with_tls_and_a_typed_token(house:
     site.sh("systemctl", "restart", "raftberry")
     site.sh("raftberry", "write", "cellar", "temperature", "12", "--timeout", "1m")
     wait_until("a new reading arrives", lambda: "cellar/site=a" in centre.sh("raftberry", "latest"))
-    assert len(site.sh("ls", f"/proc/{site.unit('MainPID')['MainPID']}/root/dev/shm").split()) == 1
+    assert_runs_from_installed_folder(site)
     assert token not in site.journal() + site.sh("ps", "-ewwo", "args")
     assert "is started again" not in site.journal()
     print(site.sh("raftberry", "auto-forward"), site.sh("ps", "-u", "raftberry", "-o", "ni,rss,args"))
@@ -202,9 +230,7 @@ def test_a_killed_node_comes_back_by_itself(house: House) -> None:
         wait_until("systemd restarts it", lambda m=machine, n=before: restarts(m) > n)
         took = wait_until_back(machine)
         print(f"{machine.name}: SIGKILL, back {took:.1f} s after the restart; {writes(house, 1)}")
-        process = machine.unit("MainPID")["MainPID"]
-        unpacked = machine.sh("ls", f"/proc/{process}/root/dev/shm").split()
-        assert len(unpacked) == 1, f"what the killed process had unpacked is still there: {unpacked}"
+        assert_runs_from_installed_folder(machine)
 
 
 def test_a_frozen_process_is_restarted_by_the_watchdog(house: House) -> None:
@@ -299,8 +325,11 @@ def test_apt_upgrades_node_by_node_under_load(house: House) -> None:
     writes(house)
     for machine in house.pis:
         machine.sh("sh", "-c", "echo '# edited by the operator' >> /etc/raftberry/raftberry.toml")
+        # Both versions hold the same build, so this stands for the folder of the old one.
+        machine.sh("mkdir", f"{INSTALLED}/0123456789abcdef")
         machine.sh("apt-get", "upgrade", "-y", "-q", "-o", "Dpkg::Options::=--force-confold")
         wait_until_back(machine)
+        assert_runs_from_installed_folder(machine)
         assert (
             machine.sh("dpkg-query", "-W", "-f", "${Version}", "raftberry")
             == os.environ["RAFTBERRY_NEXT_VERSION"]
@@ -319,6 +348,7 @@ def test_a_downgrade_across_formats_is_refused_with_a_reason(house: House) -> No
     assert "cannot read the data that" in refused, refused
     machine.sh("systemctl", "start", "raftberry")
     wait_until_back(machine)
+    assert_runs_from_installed_folder(machine)
     print(next(line for line in refused.splitlines() if "refusing to go" in line))
 
 
@@ -340,7 +370,7 @@ def test_remove_keeps_the_readings_and_purge_forgets_them(house: House) -> None:
     machine.sh("apt-get", "remove", "-y", "-q", "raftberry")
     assert machine.status_of("test -e /var/lib/raftberry/identity") == 0
     assert machine.status_of("test -e /etc/raftberry/raftberry.toml") == 0
-    assert machine.status_of("command -v raftberry") != 0
+    assert machine.status_of(f"command -v raftberry || test -e {INSTALLED}") != 0
     machine.sh("apt-get", "purge", "-y", "-q", "raftberry")
     assert machine.status_of("test -e /var/lib/raftberry || test -e /etc/raftberry") != 0
     assert machine.status_of("getent passwd raftberry") != 0

@@ -90,12 +90,12 @@ show mosquitto_sub -v -t cellar/temperature -C 1 -W 120
 pid=$(systemctl show raftberry -p MainPID --value)
 show sh -c "nsenter -t $pid -m ls /dev/shm; nsenter -t $pid -m df -h /dev/shm | tail -n 1; ls /dev/shm | wc -l"
 unpacked=$(nsenter -t "$pid" -m df -B1 --output=used /dev/shm | tail -n 1)
-say "unpacked: $((unpacked)) bytes"
-((0 < unpacked && unpacked <= 70000000)) || finish "FAILED: the unpacked executable must take at most 70 MB"
+say "unpacked into memory: $((unpacked)) bytes"
+((unpacked == 0)) || finish "FAILED: the service must run from the folder that the package has unpacked"
 
 # Test a memory limit that is really too small. Containers cannot, as they have no memory controller.
 group=/sys/fs/cgroup$(systemctl show raftberry -p ControlGroup --value)
-say "memory: at rest $(($(cat "$group/memory.current") >> 20)) MB, of which programs and unpacked libraries \
+say "memory: at rest $(($(cat "$group/memory.current") >> 20)) MB, of which anonymous memory \
 $(awk '/^(anon|shmem) / { sum += $2 } END { print int(sum / 1048576) }' "$group/memory.stat") MB; limits: high \
 $(($(cat "$group/memory.high") >> 20)) MB, max $(($(cat "$group/memory.max") >> 20)) MB"
 before=$(restarts)

@@ -261,7 +261,7 @@ class Machine:
         return sizes
 
     def unpacked_bytes(self) -> int:
-        """Return the size of the node's unpacked executable, which is in memory."""
+        """Return the size of what the node has unpacked into memory: nothing, if it uses the installed folder."""
         folder = f"/proc/{self.unit('MainPID')['MainPID']}/root/dev/shm"
         return int(self.sh("du", "-sB1", folder).split()[0])
 
