@@ -1,6 +1,7 @@
 # PyInstaller's recipe for the one executable `raftberry`. Run by script/build inside a clean Debian bookworm root.
 # The alternatives that `script/build --measure` compares it with are made only when RAFTBERRY_SHAPES=all; the reasons
 # are in packaging/README.md.
+import ast
 import hashlib
 import math
 import os
@@ -9,6 +10,7 @@ import zipfile
 from pathlib import Path
 
 from PyInstaller.archive.writers import ZlibArchiveWriter
+from PyInstaller.config import CONF
 from PyInstaller.utils.hooks import collect_data_files, collect_submodules, copy_metadata
 
 SITE = os.environ["RAFTBERRY_SITE"]
@@ -92,6 +94,23 @@ unpacked_bytes = PAGE_BYTES * sum(
 print(f"build: unpacked, it takes {unpacked_bytes / 1e6:.1f} MB of memory", file=sys.stderr)
 if unpacked_bytes > UNPACKED_BYTES_MAX:
     raise SystemExit(f"build: the limit is {UNPACKED_BYTES_MAX / 1e6:.0f} MB; take a library out")
+
+
+def compile_without_docstrings(source):
+    """Compile a module with empty docstrings. optimize=2 would drop its assertions too."""
+    tree = ast.parse(Path(source).read_bytes())
+    for node in ast.walk(tree):
+        if isinstance(node, (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)) and ast.get_docstring(node):
+            node.body[0].value.value = ""
+    return compile(tree, source, "exec", dont_inherit=True)
+
+
+# Our docstrings would take 1.6 MB of a node's memory. Those of the commands are their help, and some libraries edit theirs.
+CONF["code_cache"][id(analysis.pure)] = (CONF["code_cache"].get(id(analysis.pure)) or {}) | {
+    name: compile_without_docstrings(source)
+    for name, source, _ in analysis.pure
+    if name.startswith(("appliance.", "raftberry_")) and not name.startswith("appliance.cli.")
+}
 
 # Python's modules as they are, too: to inflate those that a node imports was a fifteenth of the work of its start.
 ZlibArchiveWriter._COMPRESSION_LEVEL = 0
