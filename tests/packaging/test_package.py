@@ -136,6 +136,20 @@ def test_a_version_that_cannot_read_the_data_is_refused(
         assert "let this node join again" in said
 
 
+def postrm(unpacked: Path) -> str:
+    """Return the postrm script, with another folder in place of this machine's unpacked executable."""
+    return (PACKAGING / "debian/raftberry.postrm").read_text().replace("/usr/lib/raftberry", str(unpacked))
+
+
+@pytest.mark.parametrize(
+    ("action", "stays"), [("remove", False), ("upgrade", False), ("abort-upgrade", True)]
+)
+def test_the_unpacked_executable_goes_only_with_its_version(tmp_path: Path, action: str, stays: bool) -> None:
+    (tmp_path / "unpacked/build").mkdir(parents=True)
+    subprocess.run(["sh", "-c", postrm(tmp_path / "unpacked"), "postrm", action], check=True)
+    assert (tmp_path / "unpacked").exists() is stays
+
+
 @pytest.mark.slow
 def test_purge_empties_a_disk_that_is_mounted_for_the_readings(tmp_path: Path) -> None:
     """The script removes fixed paths, so it runs in its own mount namespace."""
@@ -148,7 +162,7 @@ def test_purge_empties_a_disk_that_is_mounted_for_the_readings(tmp_path: Path) -
         sh -c "$1" postrm purge
         find /etc /var/lib -mindepth 1
     """
-    script = (PACKAGING / "debian/raftberry.postrm").read_text()
+    script = postrm(tmp_path / "unpacked")
     done = subprocess.run(
         [*mount_namespace(tmp_path), "sh", "-euc", steps, "steps", script],
         capture_output=True,
