@@ -26,6 +26,7 @@ OF_WORKING_DEVICES = {
     "zigbee2mqtt/bridge/info": b'{"version":"2.1.0","permit_join":false}',
     "zigbee2mqtt/Switch/action": b"single",
     "zigbee2mqtt/Dimmer": b'{"action_rate":null,"battery":97}',
+    "zigbee2mqtt/Motion": b'{"battery":null,"occupancy":true,"temperature":null}',
     "zigbee2mqtt/Old": b"",
     "tele/plug/LWT": b"Online",
     "tele/plug/INFO1": b'{"Info1":{"Module":"Sonoff Basic","Version":"14.1.0"}}',

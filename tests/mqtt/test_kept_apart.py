@@ -52,6 +52,10 @@ FORMS = {
         lambda n, v, ts: {"fields": {"used": v}, "name": "disk", "tags": {"path": NAMES[n]}, "timestamp": ts},
         lambda items: {"metrics": items},
     ),
+    "Telegraf without batches": each_alone(
+        lambda n, v: {"fields": {"used": v}, "name": "disk", "tags": {"device": f"sda{n}", "path": NAMES[n]}}
+    ),
+    "Telegraf's measurements": each_alone(lambda n, v: {"fields": {"used": v}, "name": NAMES[n], "tags": {}}),
     "rooms": listed(lambda n, v, ts: {"room": NAMES[n], "ts": ts, "temperature": v, "humidity": 1}),
     "rooms with drawn ids": listed(
         lambda n, v, ts: {
@@ -108,6 +112,31 @@ async def test_each_series_belongs_to_its_first_identifier(house) -> None:
         "s@id:c%2Fd t": [4],
         "s@id:a h": [6],
     }
+
+
+@pytest.mark.slow
+async def test_after_an_upgrade_a_series_goes_on_with_the_first_tags_that_come() -> None:
+    def metric(name: str, used: int, **tags: str) -> tuple[str, dict]:
+        return "t", {"fields": {"used": used}, "name": name, "tags": tags, "timestamp": S - 90 + used}
+
+    async with ticking_node(level=features.V0_9) as node:
+        house = House(node)
+        await house.send(metric("disk", 0, path="/"), metric("mem", 1))
+        await node.commit(raise_feature_level(features.V0_10))
+        await house.send(*(metric("disk", used, path="/") for used in (2, 3, 4)), metric("mem", 5))
+        await house.send(
+            metric("disk", 6, path="/data", host="pi"), metric("disk", 7, host="pi", path="/data")
+        )
+        assert await stored(house) == {
+            "t fields.used": [0, 1, 2, 3, 4],
+            "t@id:mem fields.used": [5],
+            "t@id:disk,pi,%2Fdata fields.used": [6, 7],
+        }
+
+
+async def test_identifiers_among_tags_are_no_problem_since_they_keep_things_apart(house) -> None:
+    await house.send(*(("s", {"tags": {"device": name, "model": name}, name: 1}) for name in "aba"))
+    assert not house.problems
 
 
 async def test_a_declared_key_keeps_all_digits_of_a_number(house) -> None:
@@ -194,12 +223,31 @@ async def test_a_changing_text_leaves_a_named_item_in_its_series(house) -> None:
     assert await stored(house) == {"s l.freezer": [0, 1, 2]}
 
 
-@pytest.mark.parametrize(("outer", "twin"), [({}, "s@id:high"), ({"mac": "a"}, "s@id:a,high")])
+async def test_the_state_of_an_alarm_leaves_a_dated_item_in_its_series(house) -> None:
+    for value, alarm in enumerate(("none", "high", "none", "high")):
+        await house.send(
+            ("s", {"l": [{"name": "freezer", "ts": S - 9 + value, "value": value, "alarm": alarm}]})
+        )
+    assert await stored(house) == {"s l.freezer": [0, 1, 2, 3]}
+
+
+@pytest.mark.parametrize(("name", "step_s"), [({"name": "plc"}, 0), ({"device": "plc"}, 1), ({}, 1)])
+async def test_alarms_that_may_name_their_items_keep_them_apart(house, name: dict, step_s: int) -> None:
+    for ts, alarms in ((S - 9, ("door", "smoke")), (S - 5, ("smoke", "door"))):
+        rows = [
+            {**name, "ts": ts + at * step_s, "alarm": alarm, "value": len(alarm)}
+            for at, alarm in enumerate(alarms)
+        ]
+        await house.send(("s", rows))
+    assert sorted((await stored(house)).values()) == [[4, 4], [5, 5]]
+
+
+@pytest.mark.parametrize(("outer", "twin"), [({}, "s@id:top"), ({"mac": "a"}, "s@id:a,top")])
 async def test_the_rows_of_a_named_item_with_another_text_go_to_a_twin(house, outer: dict, twin: str) -> None:
     for turn in (0, 2):
         rows = [
-            {"name": "freezer", "ts": S - 9 + value, "value": value, "alarm": alarm}
-            for value, alarm in enumerate(("none", "high"), start=turn)
+            {"name": "freezer", "ts": S - 9 + value, "value": value, "shelf": shelf}
+            for value, shelf in enumerate(("bottom", "top"), start=turn)
         ]
         await house.send(("s", {**outer, "l": rows}))
         house.move()

@@ -37,7 +37,7 @@ QUALITY_CODE_KEYS: Final = frozenset(("qc", "quality", "qualitycode", "statuscod
 UNIT_KEYS: Final = ("u", "unit", "units", "uom")
 DATA_TYPE: Final = re.compile(r"(u?int|float)\d*|integer|long|double|number|bool(ean)?|string", re.IGNORECASE)
 
-_TAGS: Final = "tags"
+TAGS: Final = "tags"
 _NUMBERING_KEYS: Final = ("id", *KIND_KEYS)
 _DESCRIBING_KEYS: Final = frozenset((*UNIT_KEYS, *QUALITY_CODE_KEYS, *ITEM_TIME_KEYS, "q", "unitname"))
 _READING_KEYS: Final = ("t", "u", "q")
@@ -47,6 +47,9 @@ _VALUE_PATH: Final = re.compile(
     rf"(?:\A|\.)(?:{'|'.join(VALUE_KEYS)}|values|fields|[^.]*stat(?:e|us))(?:\.|\Z)"
 )
 """A path, as `plain_key` spells it, at which a text is plainly a value."""
+
+_CONDITION_KEYS: Final = frozenset(("alarm", "alert", "error", "fault", "severity", "warning"))
+"""A text at one of these says how a named thing is. In an item without a name, it may say which alarm is meant."""
 
 _TIME_OR_UUID: Final = re.compile(
     r"\A(?:\d{4}[-/]\d\d[-/]\d\d|\d\d?[./]\d\d?[./]\d{4}|\d\d?:\d\d(?::\d\d)?)(?![\da-fA-F:])"
@@ -75,6 +78,9 @@ class Label(NamedTuple):
     is_only_texts: bool
     """Whether it has only texts at unknown keys. Such a text may as well be a value that changes."""
 
+    is_condition: bool
+    """Whether all its texts are at _CONDITION_KEYS."""
+
 
 def label_of(members: Members, name_keys: Collection[str], *, is_row: bool) -> Label | None:
     """Return the label of an item, or None if it has none.
@@ -93,9 +99,8 @@ def label_of(members: Members, name_keys: Collection[str], *, is_row: bool) -> L
     if {*KIND_KEYS} <= {*content, *name_keys}:
         kinds = ((key, name_text(content.get(key))) for key in KIND_KEYS)
         parts = {key: name_part(key, text) for key, text in kinds if text and not DATA_TYPE.fullmatch(text)}
-    if isinstance(tags := content.get(_TAGS), tuple) and len(tags) <= MEMBERS_MAX:
-        texts = ((key, value if isinstance(value, str) else name_text(value)) for key, value in tags)
-        parts[_TAGS] = ".".join(sorted(f"{key}={text}" for key, text in texts if text))
+    if (tags := tags_of(content)) is not None:
+        parts[TAGS] = ".".join(sorted(f"{key}={text}" for key, text in tags))
     own_id = name_text(content.get("id"))
     id_part = name_part("id", own_id) if own_id.isdigit() else ""
     number_count, own_texts = _numbers_and_texts(_without(members, {*parts, "id" if id_part else None}))
@@ -110,7 +115,19 @@ def label_of(members: Members, name_keys: Collection[str], *, is_row: bool) -> L
     text = ".".join(filter(None, parts.values()))
     if not text:
         return None
-    return Label(shortened(text, NAME_CHARACTERS_MAX), _without(members, parts), id_part, is_only_texts)
+    is_condition = own_texts.keys() <= _CONDITION_KEYS
+    return Label(
+        shortened(text, NAME_CHARACTERS_MAX), _without(members, parts), id_part, is_only_texts, is_condition
+    )
+
+
+def tags_of(content: dict[str, object]) -> list[tuple[str, str]] | None:
+    """Return the keys and texts of an object's tags, or None if it has no object of tags."""
+    tags = content.get(TAGS)
+    if not isinstance(tags, tuple) or len(tags) > MEMBERS_MAX:
+        return None
+    texts = ((key, value if isinstance(value, str) else name_text(value)) for key, value in tags)
+    return [(key, text) for key, text in texts if text]
 
 
 def unit_of(content: dict[str, object]) -> str:

@@ -30,6 +30,7 @@ from appliance.mqtt.messages.item_labels import (
     KnownLabels,
     Label,
     label_of,
+    tags_of,
     unit_of,
 )
 from appliance.mqtt.messages.large_messages import ROUND_TIMES_MIN, is_round_time
@@ -49,9 +50,9 @@ from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, Members
 from appliance.mqtt.messages.parsed import Value, WantedText
 from appliance.mqtt.messages.payload_times import ITEM_TIME_KEYS, TIME_KEYS, own_time
 from appliance.mqtt.messages.text_rules import why_unfit
-from appliance.names.from_tags import metric_name
-from appliance.names.twins import device_twin
-from appliance.state.descriptions.claims import Claim
+from appliance.names.from_tags import metric_name, shortened
+from appliance.names.twins import DEVICE_BYTES_MAX, device_twin
+from appliance.state.descriptions.claims import NO_CLAIM, Claim
 from appliance.state.settings.topic_keys import TopicKeys
 from appliance.times.time_slice import Steps
 
@@ -361,7 +362,7 @@ class ListItems:
         if self._has_series(leaves):
             return _claimed(leaves, path)
         is_beside_name = bool(item.name) and item.label.is_only_texts and not item.namesake_count
-        if is_beside_name and item.has_full_name and item.time_ns is None:
+        if is_beside_name and item.has_full_name and (item.time_ns is None or item.label.is_condition):
             return place
         if is_beside_name or self._has_series(place):
             has_index = place[0] is item.position or bool(item.namesake_count)
@@ -412,6 +413,20 @@ class ListItems:
 
     def _has_series(self, leaves: list[Leaf]) -> bool:
         return any(self._exists(series) or self._is_discovered(series) for series in _first_series(leaves))
+
+
+def claim_by_tags(content: dict[str, object]) -> Claim:
+    """Return the claim of a message that is one item with tags, as Telegraf sends its metrics without batches.
+
+    Its name counts too, because `mem` and `swap` have equal tags and fields.
+    """
+    tags = tags_of(content)
+    if tags is None:
+        return NO_CLAIM
+    names = (content.get(key) for key in (*_NAME_KEYS, *_QUANTITY_KEYS))
+    parts = [name_text(name) for name in names if number_of(name) is None]
+    parts += [text for _, text in sorted(tags)]
+    return Claim(shortened(",".join(filter(None, parts)), DEVICE_BYTES_MAX))
 
 
 def _whole(item: _Item, base: Leaf) -> Leaf:

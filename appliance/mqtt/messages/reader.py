@@ -32,7 +32,7 @@ from appliance.mqtt.messages.devices import (
     sender_of,
     shelly_events,
 )
-from appliance.mqtt.messages.item_labels import KnownLabels
+from appliance.mqtt.messages.item_labels import TAGS, KnownLabels
 from appliance.mqtt.messages.large_messages import (
     SMALL_VALUES_MAX,
     TOO_MANY_VALUES,
@@ -50,7 +50,7 @@ from appliance.mqtt.messages.leaves import (
     leaves_of,
     switch_of,
 )
-from appliance.mqtt.messages.list_items import ListItems
+from appliance.mqtt.messages.list_items import ListItems, claim_by_tags
 from appliance.mqtt.messages.parsed import (
     EXAMPLES_MAX,
     MessageRefused,
@@ -178,6 +178,7 @@ class MessageReader:
         self._has_relayed = False
         self._listed_senders: list[tuple[str, str]] = []
         self._claiming: list[Leaf] = []
+        self._tags_claim = NO_CLAIM
         self._other_content = ""
         """The kind of the message, such as COMMAND, if it is not meant to hold readings. Otherwise empty."""
 
@@ -303,6 +304,8 @@ class MessageReader:
         content = dict(members)
         time_ns, time_keys, self._unusable_times, ahead_ns = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
+        if self._finds_claims:
+            self._tags_claim = claim_by_tags(content)
         if is_domoticz(self._topic, content):
             if content.get("command", "udevice") != "udevice":
                 self._other_content = self._other_content or COMMAND
@@ -376,7 +379,7 @@ class MessageReader:
         self.items.position_names.clear()
         dated_paths: set[str] = set()
         further_rows: list[Leaf] = []
-        root = Leaf(sensor, path, path, content)
+        root = Leaf(sensor, path, path, content, claim=self._tags_claim)
         for leaf in leaves_of(root, partial(self._items_of, root)):
             if leaf is None:
                 yield
@@ -430,10 +433,12 @@ class MessageReader:
         return self._is_discovered(leaf.series)
 
     def _note_sender(self, leaf: Leaf) -> None:
-        """Record a leaf's value if it identifies the sending device.
+        """Record a leaf's value if it identifies the sending device, unless it is a tag that keeps devices apart.
 
         The id of a Shelly's event is only an input's number.
         """
+        if self._tags_claim.device and leaf.path == f"{TAGS}.{leaf.key}":
+            return
         if self._is_claiming(leaf):
             if len(self._claiming) < IDENTIFIERS_MAX:
                 self._claiming.append(leaf)
