@@ -12,7 +12,7 @@ import click
 
 from appliance.errors import RaftberryError
 from appliance.limits import NAME_BYTES_MAX
-from appliance.names.globs import other_splits
+from appliance.names.globs import METRIC_SLASH, other_splits
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import LIST_SERIES
 from appliance.util.shell import shell_command, shell_word
@@ -23,10 +23,12 @@ from raftberry_grpc.connection import Connection
 def split_globs(series: str) -> tuple[str, str]:
     """Split SENSOR/METRIC into two globs. Without a slash, the text is a sensor with all its metrics.
 
-    The last slash separates them: sensor names often contain slashes, metric names rarely.
+    The last slash other than a METRIC_SLASH separates them: sensor names often contain slashes, metric names rarely.
     """
-    sensor, _, metric = series.rpartition("/")
-    return (sensor, metric or "*") if sensor else (series.rstrip("/"), "*")
+    end = series.replace(METRIC_SLASH, "?" * len(METRIC_SLASH)).rfind("/")
+    if end <= 0:
+        return series.rstrip("/"), "*"
+    return series[:end], series[end + 1 :].replace(METRIC_SLASH, "/") or "*"
 
 
 def matching(connection: Connection, sensor: str, metric: str, *, is_text: bool | None = None) -> list[str]:

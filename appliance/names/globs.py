@@ -23,6 +23,9 @@ RANGES_WIDTH_MAX: Final = 70_000
 METRIC_SLASHES_MAX: Final = 3
 """The most slashes that a metric is guessed to have. Each guess costs a search."""
 
+METRIC_SLASH: Final = "[/]"
+"""Stands for a slash in the metric of a SENSOR/METRIC, where a bare one would end the sensor."""
+
 _RANGE: Final = re.compile(r"(?=(.)-(.))", re.DOTALL)
 
 
@@ -44,8 +47,8 @@ def literal_prefix(pattern: str) -> str:
 
 
 def join_globs(sensor: str, metric: str) -> str:
-    """Return the SENSOR/METRIC that is split into these globs. A ? stands for a slash in the metric."""
-    return f"{sensor}/{metric.replace('/', '?')}"
+    """Return the SENSOR/METRIC that is split into these globs."""
+    return f"{sensor}/{metric.replace('/', METRIC_SLASH)}"
 
 
 def other_splits(sensor: str, metric: str) -> list[tuple[str, str]]:

@@ -211,8 +211,6 @@ def ask(method):
 def stored_settings():
     """Return what the cluster stores, without the help of any description as options."""
     (alarms,) = ask(methods.LIST_ALARMS)
-    for one in alarms.alarms:
-        one.alarm.metric = one.alarm.metric.replace("/", "?")
     for one in alarms.targets:
         one.ClearField("waiting_count")
     return [
