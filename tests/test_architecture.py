@@ -100,7 +100,7 @@ OUTSIDE = {
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
     "ingest": {"starlette", "numpy"},
-    "tools": {"grpc", "numpy", "openpyxl", "raftberry_grpc"},
+    "tools": {"grpc", "grpc_reflection", "numpy", "openpyxl", "raftberry_grpc"},
     "forward": {"grpc", "raftberry_grpc"},
     "influxql": {"numpy", "re2", "starlette"},
     "host": {"systemd", "psutil", "starlette", "urllib3", "zeroconf"},

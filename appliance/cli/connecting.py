@@ -19,9 +19,9 @@ from appliance.cli.common import (
 )
 from appliance.errors import ConfigurationError, InvalidArgument
 from appliance.node.access.tokens import parse_token
+from appliance.tools.calls.checked_connection import CheckedConnection
 from appliance.util.addresses import split_address
 from appliance.util.units import Duration
-from raftberry_grpc.connection import Connection
 from raftberry_grpc.credentials import ClientCredentials
 from raftberry_grpc.endpoints import (
     CLIENT_PORT,
@@ -126,7 +126,7 @@ def with_connection(command: Command) -> Command:
             token=context.meta.get(_TOKEN, ""), authority_pem=context.meta.get(_AUTHORITY, b"")
         )
         # Only an explicit --timeout waits for a node to start. By default, a wrong endpoint fails at once.
-        connection = Connection(
+        connection = CheckedConnection(
             endpoints,
             timeout_s=timeout / 1e9,
             credentials=credentials,

@@ -44,8 +44,8 @@ def test_the_default_endpoint_is_the_local_socket_if_there_is_one(
 def connections(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Record the arguments of each connection. The calls through it fail, without a socket."""
     monkeypatch.setattr(connection.Connection, "call_at", Mock(side_effect=errors.NotFound("asked")))
-    recorded = Mock(wraps=connection.Connection)
-    monkeypatch.setattr(connecting, "Connection", recorded)
+    recorded = Mock(wraps=connecting.CheckedConnection)
+    monkeypatch.setattr(connecting, "CheckedConnection", recorded)
     return recorded
 
 

@@ -135,6 +135,9 @@ class _Call:
         self._on_close = deque()
         self._is_closed = False
         self._send_next()
+        if not is_streamed:
+            # As gRPC does, end the requests after the only one.
+            self._send_next()
         server = network.servers.get(_absolute(target))
         if server is None:
             self._to_client.put_nowait(_Failure(grpc.StatusCode.UNAVAILABLE, "Connection refused"))
