@@ -111,13 +111,11 @@ class _Attempt:
         """The receiver's count of breaks when it first took lines of this attempt."""
 
     def run(self, integers: Collection[SeriesKey]) -> None:
-        rounded_count = self._receiver.rounded_count
         if others := [key for key in self._lines if key not in integers]:
             self._send_series(others)
         if integers:
             self._send_integers([key for key in self._lines if key in integers])
         outcome = self._outcome
-        outcome.rounded_count = self._receiver.rounded_count - rounded_count
         if self._break_count is None and outcome.refused:
             refusal = next(iter(outcome.refused.values()))
             try:
@@ -131,10 +129,12 @@ class _Attempt:
 
     def _send_integers(self, keys: list[SeriesKey]) -> None:
         self._receiver.declare_integers(has_integers=True)
+        rounded_count = self._receiver.rounded_count
         try:
             self._send_series(keys)
         finally:
             self._receiver.declare_integers(has_integers=False)
+        self._outcome.rounded_count = self._receiver.rounded_count - rounded_count
 
     def _send_series(self, keys: list[SeriesKey]) -> None:
         if self._refused_requests >= REFUSED_REQUESTS_MAX and (

@@ -44,8 +44,7 @@ def convert(fields: Column, ids: SeriesIds, bits: Column) -> tuple[Column, Mask 
     return bits, is_inexact if is_inexact.any() else None
 
 
-def to_floats(integers: NDArray[np.integer]) -> tuple[Column, Mask]:
-    """Return the bits of integers as floats, and a mask of the rounded ones."""
+def _to_floats(integers: NDArray[np.integer]) -> tuple[Column, Mask]:
     floats = integers.astype(np.float64)
     is_rounded = abs(floats) >= _EXACT_MAX
     if is_rounded.any():
@@ -63,8 +62,8 @@ def _to_integers(bits: Column) -> tuple[Column, Mask]:
 
 
 _CONVERTERS: Final[dict[int, Callable[[Column], tuple[Column, Mask]]]] = {
-    INTEGER << KIND_BITS | FLOAT_KIND: to_floats,
-    UNSIGNED << KIND_BITS | FLOAT_KIND: lambda bits: to_floats(bits.view(np.uint64)),
+    INTEGER << KIND_BITS | FLOAT_KIND: _to_floats,
+    UNSIGNED << KIND_BITS | FLOAT_KIND: lambda bits: _to_floats(bits.view(np.uint64)),
     FLOAT << KIND_BITS | INTEGER_KIND: _to_integers,
     BOOLEAN << KIND_BITS | INTEGER_KIND: _to_integers,
     UNSIGNED << KIND_BITS | INTEGER_KIND: lambda bits: (bits, bits < 0),

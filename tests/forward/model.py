@@ -116,7 +116,7 @@ class ModelReceiver:
     def __init__(self, now_s: Callable[[], float], *, syncs_first: bool) -> None:
         self._now_s = now_s
         self.syncs_first = syncs_first
-        self.break_count = self.request_count = self.rounded_count = 0
+        self.break_count = self.request_count = 0
         self.is_down = False
         self.refuses: Callable[[str], bool] = lambda line: False
         self.lines_per_s = 1e6

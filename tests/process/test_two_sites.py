@@ -146,12 +146,12 @@ def test_a_convert_of_integers_reaches_the_centre_and_is_taken_back(tmp_path: Pa
         assert not shown(site)["refused"]
 
 
-def test_the_stored_integers_that_a_convert_rounds_at_the_centre_are_counted(tmp_path: Path) -> None:
+def test_a_convert_waits_while_it_would_round_integers_of_the_centre(tmp_path: Path) -> None:
     site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
     with site, centre:
         for node in (site, centre):
             node.serve()
-        for hour, value in enumerate((2**53 + 1, 2**60, 2**63 - 1, 215)):
+        for hour, value in enumerate((-(2**53) - 1, 2**53, 215, 220)):
             site.command(
                 "write", "pond", "t", str(value), "--integer", "--time", f"2024-01-01T0{hour}:00:00Z"
             )
@@ -159,8 +159,15 @@ def test_the_stored_integers_that_a_convert_rounds_at_the_centre_are_counted(tmp
         site.command(
             "correction", "convert", "pond", "t", "--factor", "0.1", "--start", "2024-01-01T03:00:00Z"
         )
-        assert "a float rounds: 2" in site.command("forward", url_of(centre), "--once").stderr
-        assert "series=pond/t count=2" in centre.log
+        before = exported(centre)
+        site.command("write", "pond", "level", "1.5")
+        assert "pond/t: it has integers beyond 2^53" in (
+            site.command("forward", url_of(centre), "--once", status=2).stderr
+        )
+        assert [row for row in exported(centre) if "level" not in row] == before != exported(centre)
+        for node in (site, centre):
+            node.command("series", "delete", "pond", "t", "--end", "2024-01-01T00:30:00Z", "--yes")
+        site.command("forward", url_of(centre), "--once")
         assert exported(centre) == exported(site)
 
 
