@@ -131,6 +131,9 @@ class WriterTable:
     def is_holder(self, writer: str, ref: int) -> bool:
         return self._holder_of(ref) == mark_of(writer)
 
+    def is_free(self, series: Series) -> bool:
+        return self._holder_of(series.series_ref) == _NO_HOLDER
+
     def has_held(self, writer: str, ref: int) -> bool:
         """Return whether a writer holds a series, or held it before a handover. Any thread."""
         return mark_of(writer) in self._marks_of(ref)
@@ -180,7 +183,7 @@ class WriterTable:
             return Obstacle.HAS_TWIN
         if self.is_foreign(writer, series):
             return Obstacle.FOREIGN
-        if self._is_free(series) or self._is_same_source(table, series, writer):
+        if self.is_free(series) or self._is_same_source(table, series, writer):
             return None
         if any(handover.former == mark_of(writer) for handover in opened):
             return Obstacle.RETURNS
@@ -210,7 +213,7 @@ class WriterTable:
                 continue
             if self.obstacle(table, series, writer, first_time):
                 raise ConditionFailed(f"another database writes series {series.name}: nothing was written")
-            if self._is_free(series):
+            if self.is_free(series):
                 claims.append(Claim(ref))
                 continue
             if self._is_same_source(table, series, writer):
@@ -238,7 +241,7 @@ class WriterTable:
     def take_resting(self, table: SeriesTable, writer: str, sources: Iterable[Names]) -> None:
         """Give a writer the free series of which there are only the roll-ups that it has brought."""
         for names in sources:
-            if (series := table.find(*names)) and series.is_resting and self._is_free(series):
+            if (series := table.find(*names)) and series.is_resting and self.is_free(series):
                 self._hold([series.series_ref], mark_of(writer))
 
     def take_imported(self, table: SeriesTable, origins: Iterable[AddOrigins.Added]) -> None:
@@ -246,12 +249,7 @@ class WriterTable:
         for added in origins:
             for is_text in (False, True):
                 series = table.find(added.sensor, added.metric, is_text=is_text)
-                if (
-                    added.writer
-                    and series is not None
-                    and not series.packed_origins
-                    and self._is_free(series)
-                ):
+                if added.writer and series is not None and not series.packed_origins and self.is_free(series):
                     self._hold([series.series_ref], mark_of(added.writer))
 
     def change(self, table: SeriesTable, writer: str, change: ChangeHandovers) -> None:
@@ -314,9 +312,6 @@ class WriterTable:
         if is_complete and self.is_holder(writer, ref):
             self._hold([ref], handovers.pop().former)
         self._put(ref, Handovers(handovers=handovers))
-
-    def _is_free(self, series: Series) -> bool:
-        return self._holder_of(series.series_ref) == _NO_HOLDER
 
     def _is_same_source(self, table: SeriesTable, series: Series, writer: str) -> bool:
         """Return whether a writer and the holder of a series count as its only site, with and without a name."""

@@ -117,11 +117,9 @@ def test_the_roll_ups_of_a_widened_series_stay_and_go_on() -> None:
         leader = made.elect()
         run_until_clocks_are_known(made)
         times = [made.clock.wall_ns() - age * HOUR_NS for age in (30, 5, 3, 2)]
-        integers = encode_columns(
-            "greenhouse", "t", np.array(times[:3]), np.array([215, 220, 231]), value_type=ValueType.INTEGER
-        )
+        integers = sent(leader.core, {times[0]: 215, times[1]: 220, times[2]: 231}, "t", sensor="greenhouse")
         policy = Policy("*", "*", 10 * HOUR_NS, (RollUp(HOUR_NS, 0),))
-        submit(made, leader, write_readings([integers]), set_policy(policy))
+        submit(made, leader, integers, set_policy(policy))
         made.run_for(5_000)
         assert times_of(leader, "t") == times[1:3]
         submit(made, leader, sent(leader.core, {times[2]: 23.1, times[3]: 24.5}, "t", sensor="greenhouse"))

@@ -22,7 +22,7 @@ from appliance.tsdb.query.reader import check_record
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.query.summaries import reading
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import NOW, Cluster, columns, seeds, write
+from tests.state.fakes import NOW, Cluster, columns, seeds
 from tests.tsdb.query.summaries.stores import SMALL, are_summaries_right
 
 SITE = "site:farm"
@@ -211,13 +211,21 @@ def test_only_a_site_that_may_write_a_series_widens_it_and_only_at_its_level(lev
     assert isinstance(node.refusal(sent(node, {20: 0.5}, writer=writer)), error)
 
 
+@pytest.mark.parametrize("metric", ["m", "m@1h.max"])
+def test_a_site_does_not_widen_a_series_that_only_local_programs_have_written(metric: str) -> None:
+    node = Cluster()
+    node.commit(sent(node, {10: 1}, writer=""))
+    assert isinstance(node.refusal(sent(node, {20: 0.5}, metric)), InvalidArgument)
+    node.commit(sent(node, {30: 2}, writer=""))
+
+
 @pytest.mark.parametrize(
     ("other_id", "error"),
     [(name_id(0, FLOAT_KIND), SeriesLimitReached), (ref_id(1, INTEGER_KIND), InvalidArgument)],
 )
 def test_a_refused_write_widens_nothing(other_id, error) -> None:
     node = Cluster(StateOptions(series_max=1))
-    node.commit(write([10], [1], value_type=INTEGER_TYPE))
+    node.commit(sent(node, {10: 1}))
     ids = np.array([ref_id(1, FLOAT_KIND), other_id])
     operation = node.state.write_operation(
         Batch(ids, np.array([20, 30]), np.zeros(2, np.int64), [key_of("s", "n")])
