@@ -228,11 +228,12 @@ class Reporter:
         )
 
     def _skipped(self, skipped: Skipped) -> None:
-        hashes = list(map(hash, skipped.lines))
-        new_count = skipped.count - sum(1 for one in hashes if self._counted.get(one))
+        new = [one for one in map(hash, skipped.lines) if not self._counted.get(one)]
+        new_count = skipped.count - (len(skipped.lines) - len(new))
         if new_count <= 0:
             return
-        for one in hashes:
+        # A partial write does not say which lines it has refused. More than their number would hide later refusals.
+        for one in new[:new_count]:
             self._counted.put(one, True, COUNTED_LINE_BYTES)
         self.refused_count += new_count
         totals, cause = self.totals, skipped.refusal.failure.cause

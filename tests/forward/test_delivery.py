@@ -31,7 +31,7 @@ class FakeReceiver:
     def __init__(self, judge):
         self._judge = judge
         self.taken = []
-        self.attempts = self.break_count = self.rounded_count = 0
+        self.attempts = self.break_count = 0
 
     def probe(self):
         self.post(b"")
@@ -187,6 +187,14 @@ def test_refusals_that_go_on_are_still_shown_from_time_to_time():
         lines = [f"m value={value} {number}\n" for value in (1, 2)]
         reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "partial write"), lines)]))
     assert said[REFUSALS_SHOWN + 1 :] == ["big refuses readings for good, 31 times so far: partial write"]
+
+
+def test_a_partial_write_that_is_sent_again_with_more_lines_counts_the_new_refusals():
+    reporter = reporter_of([], [0])
+    for line_count, refused_count in ((5, 1), (5, 1), (10, 3)):
+        skipped = Skipped(Refused(BAD, "partial write"), LINES[:line_count], refused_count)
+        reporter.answered(Outcome(0, skipped=[skipped]))
+        assert reporter.refused_count == refused_count
 
 
 def test_an_unattended_run_does_not_quote_the_receiver():
