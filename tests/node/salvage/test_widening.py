@@ -1,0 +1,37 @@
+"""A salvage keeps the floats of a series that was widened after the last checkpoint."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from appliance.storage.remains.journal import JournalRemains
+from tests.node.salvage.house import START_NS, House, salvage
+from tests.tsdb.series.test_widening import sent
+
+pytestmark = pytest.mark.slow
+
+
+def test_whichever_entry_is_lost_the_others_keep_their_readings(tmp_path: Path, monkeypatch) -> None:
+    house = House(tmp_path / "data")
+    history = {START_NS - at: at * at % 977 for at in range(1, 20_000)}
+    house.commit(sent(house, history))
+    house.checkpoint()
+    house.trim()
+    logged = {}
+    for at, (metric, value) in enumerate(
+        [("m", 215), ("new", 7), ("new", 8), ("m", 21.5), ("new", 0.5), ("m", 22.5)]
+    ):
+        house.commit(sent(house, {START_NS + at: value}, metric))
+        logged[house.state.position.index] = {START_NS + at: value}
+    house.directory.close()
+    indexes = JournalRemains.indexes
+    for lost in (0, *logged):
+        monkeypatch.setattr(
+            JournalRemains, "indexes", lambda self, lost=lost: (one for one in indexes(self) if one != lost)
+        )
+        found = {time: value for time, (_, value) in salvage(house.path).readings().items()}
+        kept = {time: value for index in logged.keys() - {lost} for time, value in logged[index].items()}
+        assert {time: found[time] for time in found.keys() - history.keys()} == kept
+        assert history.items() <= found.items()
