@@ -8,37 +8,53 @@ from pathlib import Path
 
 import pytest
 
+from appliance import features
 from tests.process.support.membership import add_member, restored
 from tests.process.support.nodes import ROOT, Cluster, Program
-from tests.process.support.stored_data import Stored
+from tests.process.support.stored_content_20 import check_recorded_20
+from tests.process.support.stored_data import PARTS, Stored
 from tests.process.support.stored_lines import NAME, check_written_on
+from tests.state.releases.recordings import LEVELS
 
 DATA = ROOT / "tests" / "data"
-V0_9 = "e4ca8da"
 V0_8 = "ae32dc0"
 OLDER = ("eee7bda", "364952f", "3fe48d6", "9efb865", "7198891", "51028cb", "5270f80", "b0a9ced")
+RECENT = sorted(
+    {path.name.split(".")[0].removeprefix("stored-") for path in DATA.glob("stored-*")} - {V0_8, *OLDER}
+)
+"""The commits of the releases whose logs have the same results today, from 0.9.0 on."""
 
 
 def unpack(commit: str, folder: Path) -> Stored:
     return Stored(DATA / f"stored-{commit}.tar.xz", folder)
 
 
-@pytest.mark.parametrize("name", ["young", "killed", "upgraded"])
-def test_the_log_of_0_9_0_gives_its_hash(tmp_path: Path, name: str) -> None:
-    kinds = unpack(V0_9, tmp_path).check_hash(name)
+def test_each_recorded_level_has_stored_data_with_its_additions(tmp_path: Path) -> None:
+    archives = [unpack(commit, tmp_path / commit) for commit in RECENT]
+
+    assert sorted(stored.level for stored in archives) == LEVELS
+    for stored in archives:
+        if stored.level >= features.V0_10:
+            check_recorded_20(stored.answers("killed"), PARTS)
+            check_recorded_20(stored.answers("young"), PARTS[:1])
+
+
+@pytest.mark.parametrize(("commit", "name"), list(product(RECENT, ("young", "killed", "upgraded"))))
+def test_the_log_of_a_recent_release_gives_its_hash(tmp_path: Path, commit: str, name: str) -> None:
+    kinds = unpack(commit, tmp_path).check_hash(name)
 
     assert kinds >= {"transact", "write_gathered", "change_handovers", "change_forwarding"}
     assert ("raise_feature_level" in kinds) is (name != "killed")
 
 
 @pytest.mark.parametrize(
-    ("commit", "name"), [*product([V0_9], ("young", "killed", "stopped", "upgraded")), (V0_8, "stopped")]
+    ("commit", "name"), [*product(RECENT, ("young", "killed", "stopped", "upgraded")), (V0_8, "stopped")]
 )
 def test_a_directory_that_replays_no_old_entries_opens_whole(tmp_path: Path, commit: str, name: str) -> None:
     unpack(commit, tmp_path).check_opens(name)
 
 
-@pytest.mark.parametrize("commit", [*OLDER, V0_8, V0_9])
+@pytest.mark.parametrize("commit", [*OLDER, V0_8, *RECENT])
 def test_a_backup_has_its_content_also_after_merges(tmp_path: Path, commit: str) -> None:
     unpack(commit, tmp_path).check_backup()
 
@@ -50,7 +66,7 @@ def test_an_older_directory_is_refused_and_stays_unchanged(tmp_path: Path, commi
         stored.check_refused(name)
 
 
-@pytest.mark.parametrize("commit", [*OLDER, V0_8, V0_9])
+@pytest.mark.parametrize("commit", [*OLDER, V0_8, *RECENT])
 def test_a_salvage_gives_the_same_readings_keys_and_settings(tmp_path: Path, commit: str) -> None:
     stored = unpack(commit, tmp_path)
     for name in stored.directories:

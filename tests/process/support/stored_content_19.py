@@ -56,7 +56,9 @@ def describe_19(channel: grpc.Channel) -> dict[str, list[str]]:
     broker = mqtt_pb2_grpc.MqttServiceStub(channel).GetBroker(mqtt_pb2.GetBrokerRequest())
     sensors = sorted({one.sensor for one in series if one.sensor.startswith(PREFIX)})
     marks = [
-        _listed(channel, sensor.removesuffix("/marked")) for sensor in sensors if sensor.endswith("/marked")
+        listed_marks(channel, sensor.removesuffix("/marked"))
+        for sensor in sensors
+        if sensor.endswith("/marked")
     ]
     return {
         "without readings": [
@@ -77,7 +79,7 @@ def describe_19(channel: grpc.Channel) -> dict[str, list[str]]:
 def check_holders(node: Node, part: str) -> None:
     """Write on from several databases. The stored holders and handovers decide which series each one gets."""
     name = PREFIX + part
-    _send_lines(
+    send_lines(
         node, ("third", f"{name} held=7 1"), ("first", f"{name} passed=7 9"), ("second", f"{name} held=8 9")
     )
     found = all_readings(node.channel, f"{name}@db:*", "*")
@@ -171,7 +173,7 @@ def _write_alarms(channel: grpc.Channel, name: str) -> None:
 
 def _write_twins(node: Node, name: str) -> None:
     """Let a second database overlap one series and append to two, of which it leaves one. Two sites write another."""
-    _send_lines(
+    send_lines(
         node,
         ("first", f"{name} held=1,passed=1,moved=1 1"),
         ("second", f"{name} held=2 1"),
@@ -179,10 +181,10 @@ def _write_twins(node: Node, name: str) -> None:
         ("first", f"{name} moved=3 3"),
     )
     for site in ("north", "south"):
-        _send_lines(node, ("", f"{name} forwarded=1 1"), **{FROM_HEADER: Site(name=site).header()})
+        send_lines(node, ("", f"{name} forwarded=1 1"), **{FROM_HEADER: Site(name=site).header()})
 
 
-def _send_lines(node: Node, *lines: tuple[str, str], **headers: str) -> None:
+def send_lines(node: Node, *lines: tuple[str, str], **headers: str) -> None:
     """Write lines, each to its database. Their times are days after FIRST_TIME."""
     access = access_pb2_grpc.AccessServiceStub(node.channel)
     created = access.CreateToken(access_pb2.CreateTokenRequest(name="lines", rights={"write": ["*"]}))
@@ -194,12 +196,12 @@ def _send_lines(node: Node, *lines: tuple[str, str], **headers: str) -> None:
     access.RevokeToken(access_pb2.RevokeTokenRequest(name="lines"))
 
 
-def _position(name: str) -> forward_marks_pb2.ForwardPosition:
+def marked_position(name: str) -> forward_marks_pb2.ForwardPosition:
     return forward_marks_pb2.ForwardPosition(name=name, sensor=f"{name}/marked")
 
 
-def _listed(channel: grpc.Channel, name: str) -> list[forward_marks_pb2.ListMarksResponse]:
-    request = forward_marks_pb2.ListMarksRequest(position=_position(name))
+def listed_marks(channel: grpc.Channel, name: str) -> list[forward_marks_pb2.ListMarksResponse]:
+    request = forward_marks_pb2.ListMarksRequest(position=marked_position(name))
     return list(forward_marks_pb2_grpc.ForwardMarkServiceStub(channel).ListMarks(request))
 
 
@@ -207,15 +209,15 @@ def _write_marks(channel: grpc.Channel, name: str) -> None:
     """Give a position closed, late and open marks. The last come from small writes at once, which a node gathers."""
     sensor, readings = f"{name}/marked", reading_pb2_grpc.ReadingServiceStub(channel)
     marks = forward_marks_pb2_grpc.ForwardMarkServiceStub(channel)
-    marks.AddMarks(forward_marks_pb2.AddMarksRequest(position=_position(name), is_new=True))
+    marks.AddMarks(forward_marks_pb2.AddMarksRequest(position=marked_position(name), is_new=True))
     readings.Write(write_request(sensor, "m", [FIRST_TIME, FIRST_TIME + 1], [1.0, 2.0]))
     confirmation = {
-        "revision": _listed(channel, name)[0].revision,
+        "revision": listed_marks(channel, name)[0].revision,
         "run_id": 5,
         "totals": {"refused_count": 2},
     }
     marks.ConfirmMarks(
-        forward_marks_pb2.ConfirmMarksRequest(position=_position(name), confirmation=confirmation)
+        forward_marks_pb2.ConfirmMarksRequest(position=marked_position(name), confirmation=confirmation)
     )
     readings.Write(write_request(sensor, "m", [FIRST_TIME - DAY_NS], [0.5]))
     writes = [

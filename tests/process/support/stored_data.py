@@ -53,6 +53,7 @@ from tests.process.support.stored_content import (
     write_settings,
 )
 from tests.process.support.stored_content_19 import check_holders, describe_19, write_content_19
+from tests.process.support.stored_content_20 import check_claims_and_successors, describe_20, write_content_20
 from tests.process.support.upgrading import program_in
 from tests.process.support.writers import FIRST_TIME
 
@@ -121,6 +122,8 @@ def _write_part(node: Node, part: str, level: int) -> None:
     write_settings(node, part, level)
     if level >= features.V0_9:
         write_content_19(node, part)
+    if level >= features.V0_10:
+        write_content_20(node, part, is_first=part == PARTS[0])
 
 
 def _answers_of(node: Node, level: int) -> dict[str, Any]:
@@ -134,6 +137,7 @@ def _content_of(node: Node, level: int) -> dict[str, Any]:
         "readings": all_readings(node.channel, "*", "*"),
         "settings": describe_settings(node.channel, level),
         **(describe_19(node.channel) if level >= features.V0_9 else {}),
+        **(describe_20(node.channel) if level >= features.V0_10 else {}),
     }
 
 
@@ -184,8 +188,11 @@ class Stored:
             assert found == self.answers(name)[kind], kind
 
     def _check_holders(self, node: Node, name: str) -> None:
+        part = PARTS[1] if name == "upgraded" else PARTS[0]
         if self.level >= features.V0_9:
-            check_holders(node, PARTS[1] if name == "upgraded" else PARTS[0])
+            check_holders(node, part)
+        if self.level >= features.V0_10:
+            check_claims_and_successors(node, part)
 
     def check_hash(self, name: str) -> set[str]:
         """Replay the log of a killed directory, and compare the hash with the release's. Return the kinds in it."""
@@ -219,7 +226,8 @@ class Stored:
         """Replay the log to a watch. Only the entries up to the first write of an old level are gone."""
         stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
         request = reading_pb2.WatchRequest(sensor="*/list", metric="*", after_index=LOG_START.index)
-        if self.level < features.OLDEST or name == "upgraded":
+        first_level = self.level - 1 if name == "upgraded" else self.level
+        if first_level < features.OLDEST:
             with pytest.raises(grpc.RpcError, match="the earliest index to resume behind"):
                 next(stub.Watch(request, timeout=60))
             request.after_index = node.wait_status().earliest_index

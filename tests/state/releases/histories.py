@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 
 from msgspec.structs import replace
@@ -32,8 +33,11 @@ from tests.state.descriptions.changes import discover, own, own_device
 from tests.state.fakes import NOW, Cluster, write
 from tests.state.random_operations import OPTIONS, random_operation
 from tests.state.releases.replay import STEPS
-from tests.state.releases.subjects import Writer
+from tests.state.releases.subjects import SUBJECTS, Writer
 from tests.state.releases.subjects_19 import SUBJECTS_19
+from tests.state.releases.subjects_20 import SUBJECTS_20
+
+ADDED_SUBJECTS = {features.V0_9: SUBJECTS_19, features.V0_10: SUBJECTS_20}
 
 RULES = [
     Rule("high", "*", "m", Condition.ABOVE, 5.0, 3.0),
@@ -45,6 +49,17 @@ RULES = [
 ]
 FIRST_KINDS = ("put", "delete", "expire", "create_token", "revoke_token")
 """Those of `_changes` that 0.8.0 proposes before the first raise."""
+
+
+def subjects_of(level: int) -> dict[str, Callable]:
+    """Return the subjects that the release with this level records."""
+    return SUBJECTS | _added_until(level)
+
+
+def _added_until(level: int) -> dict[str, Callable]:
+    return {
+        name: one for since, added in ADDED_SUBJECTS.items() if since <= level for name, one in added.items()
+    }
 
 
 def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str]:
@@ -72,8 +87,8 @@ def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str
 
 
 def _proposed(rng: Random, node: Writer) -> Operation:
-    if node.state.feature_level >= features.V0_9 and rng.random() < 0.4:
-        return node.next_of(rng.choice(list(SUBJECTS_19.values())))
+    if (added := _added_until(node.state.feature_level)) and rng.random() < 0.4:
+        return node.next_of(rng.choice(list(added.values())))
     is_first = node.state.feature_level == features.FIRST
     if rng.random() < (0.8 if is_first else 0.35):
         operation = random_operation(rng, node)

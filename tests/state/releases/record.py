@@ -17,10 +17,9 @@ from pathlib import Path
 from appliance import features
 from tests.state.releases import recordings, replay
 from tests.state.releases.fleets import fleet_history
-from tests.state.releases.histories import after_upgrade, random_history
+from tests.state.releases.histories import after_upgrade, random_history, subjects_of
 from tests.state.releases.recordings import levels_before, save
 from tests.state.releases.subjects import subject_history
-from tests.state.releases.subjects_19 import ALL_SUBJECTS
 
 SEED_COUNT = 20
 RECORDED_COUNT = 2
@@ -49,7 +48,7 @@ def _replay_in(tree: Path, jobs: list[tuple[object, ...]], function: str = "repl
 def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
     histories = {
         f"{name}-{seed}": subject_history(subject, level, seed)
-        for name, subject in ALL_SUBJECTS.items()
+        for name, subject in subjects_of(level).items()
         for seed in range(RECORDED_COUNT if folder else SEED_COUNT)
     }
     jobs = [(history,) for history in histories.values()]

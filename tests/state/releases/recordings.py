@@ -14,6 +14,13 @@ FOLDER = Path(__file__).resolve().parents[2] / "data" / "releases"
 OLDER_LEVELS = (3, 7, 11, 13, 14, 15, 16, 17, 18)
 """The levels of the releases whose stores still open, although their entries have other results today."""
 
+LEVELS = [
+    level
+    for level in range(features.OLDEST, features.LEVEL + 1)
+    if (FOLDER / f"level-{level}.json.xz").exists()
+]
+"""The released levels whose entries must have the same results today."""
+
 
 def levels_before(level: int) -> tuple[int, ...]:
     """Return the levels of the releases before the one with this level."""

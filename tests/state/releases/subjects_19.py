@@ -19,20 +19,20 @@ from tests.state.alarms.batches import Reading, batch_of, write_batch
 from tests.state.alarms.home import MINUTE, SECOND
 from tests.state.fakes import NOW, columns
 from tests.state.random_operations import span_delete
-from tests.state.releases.subjects import DAY, HIGH, HOUR, LOW, NUMBERS, SUBJECTS, TEN, alarm_operations
+from tests.state.releases.subjects import DAY, HIGH, HOUR, LOW, NUMBERS, TEN, alarm_operations
 
 IMPORT = IMPORT_PRODUCER_PREFIX + "0" * 32
 CALLERS = ("local", "token:s", "token:s", "")
 WRITERS = ("db:a", "db:b", "db:a", "db:b", "db:raftberry", "site:", "site:n", "site:n/a")
 
 
-def _written_by(node, writer, readings):
+def written_by(node, writer, readings):
     operation = write_batch(node.state, readings, by_ref=node.one(True, True, False))
     operation.writer = writer
     return operation
 
 
-def _move(node, series, name):
+def move_steps(node, series, name):
     """Return the steps of the move to a twin that is under way, if there is one."""
     record = node.state.settings.writers.handovers_of(series.series_ref)
     if not record.leaver:
@@ -40,7 +40,7 @@ def _move(node, series, name):
     copy = Reading(
         twin_of(name["sensor"], record.leaver), "m", series.last_time, "t" if series.is_text else 1.0
     )
-    steps = [_written_by(node, mover_name(series.series_ref, record.leaver), [copy])]
+    steps = [written_by(node, mover_name(series.series_ref, record.leaver), [copy])]
     for step in ("END", "CANCEL"):
         steps.append(Operation(change_handovers=name | {"step": step}, writer=record.leaver))
     for span in () if series.is_text else record.taken:
@@ -67,20 +67,20 @@ def writers(node):
     origin = encode_origin(Origin("c", (), "m", FieldType.FLOAT))
     imported = {"sensor": "c", "metric": "m", "origin": origin, "last_unix_nano": NOW, "writer": writer}
     return [
-        *[_written_by(node, writer, readings)] * 20,
-        *[_written_by(node, writer, [Reading(twin_of(sensor, writer), "m", time, value)])] * 2,
+        *[written_by(node, writer, readings)] * 20,
+        *[written_by(node, writer, [Reading(twin_of(sensor, writer), "m", time, value)])] * 2,
         *[Operation(change_handovers=step, writer=writer)]
         * (10 if obstacle in (Obstacle.OVERLAPS, Obstacle.CROWDED) else 1),
-        *(_move(node, series, name) if series else []) * 12,
-        _written_by(node, "", [Reading(one("a", "c", "c"), "m", time, 1.0)]),
-        _written_by(node, writer, [Reading(one("c", "d"), one("m", "m@1m.max"), NOW - DAY, 1.0)]),
+        *(move_steps(node, series, name) if series else []) * 12,
+        written_by(node, "", [Reading(one("a", "c", "c"), "m", time, 1.0)]),
+        written_by(node, writer, [Reading(one("c", "d"), one("m", "m@1m.max"), NOW - DAY, 1.0)]),
         Operation(add_origins={"origins": [imported]}),
         Operation(set_alarm={"rule": HIGH | {"name": "high", "sensor": sensor, "metric": "m"}}),
         *[Operation(delete_series={"sensor": one("a*", "b*", "*@*", "*@*", "[cd]"), "metric": "*"})] * 2,
     ]
 
 
-def _round(node, sensor):
+def retention_round(node, sensor):
     """Return the operations of retention. A round that is due mostly follows, and leaves no window to compute."""
     one, name, series = node.one, {"sensor": sensor, "metric": "m"}, node.state.find_series(sensor, "m")
     policy = {
@@ -128,7 +128,7 @@ def _brought_windows(node, sensor, width_ns):
         for back in (1, 0)
     ]
     if one(True, False):
-        return _written_by(node, "site:n", readings)
+        return written_by(node, "site:n", readings)
     operation = node.state.write_operation(batch_of(readings, node.state), has_sequence=True)
     operation.producer_id, operation.sequence = IMPORT, node.state.producer_highest(IMPORT) + 1
     return operation
@@ -137,7 +137,7 @@ def _brought_windows(node, sensor, width_ns):
 def resting(node):
     one, sensor = node.one, node.one("a", "b", "c")
     return [
-        *_round(node, sensor) * 2,
+        *retention_round(node, sensor) * 2,
         *[node.write({(sensor, "m"): (1,) if sensor == "b" else (1.0,)})] * 8,
         one(
             Operation(set_series={"sensor": sensor, "metric": "m", "unit": "W"}),
@@ -156,7 +156,7 @@ def brought_roll_ups(node):
     glob, metric, width_ns = one(("[cde]", "*", MINUTE), ("[cf]", "m", HOUR), ("d", "m", one(MINUTE, HOUR)))
     globs, roll_ups = {"sensor": glob, "metric": metric}, [{"width_nano": width_ns, "keep_nano": 9 * DAY}]
     return [
-        *_round(node, sensor),
+        *retention_round(node, sensor),
         *[_brought_windows(node, sensor, one(MINUTE, MINUTE, HOUR))] * 8,
         *[_brought_windows(node, "c", HOUR)] * (1 if node.state.find_series("c", "m@1h.max") else 30),
         *[node.write({(sensor, "m"): (1.0,)})] * 3,
@@ -190,7 +190,7 @@ def watched_roll_ups(node):
             turns.append(Operation(turn_alarms={"windows": [windows], "taker": 7}))
     return [
         *node.rng.sample(alarm_operations(node, rules, "ab"), 12),
-        *_round(node, one("a", "b")),
+        *retention_round(node, one("a", "b")),
         *[node.write({("a", "m"): (1.0,), ("b", "m"): (2.0,)})] * 6,
         *(node.some(turns, 12) if turns else ()),
     ]
@@ -268,7 +268,7 @@ def forwarding(node):
         "status": {"waiting_count": 1},
     }
     return [
-        *node.some(_round(node, sensor), 10),
+        *node.some(retention_round(node, sensor), 10),
         *[node.write({("a", "m"): (1.0,), ("b", "m"): (1.0, "t"), ("c", "x"): (1,)})] * 10,
         *[Operation(change_forwarding={"add_marks": added}, caller=one(*CALLERS))] * (4 if position else 12),
         *[
@@ -359,6 +359,3 @@ SUBJECTS_19 = {
         *(edited_alarms, forwarding, transactions, gathered),
     )
 }
-
-
-ALL_SUBJECTS = SUBJECTS | SUBJECTS_19

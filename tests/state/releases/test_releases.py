@@ -1,4 +1,4 @@
-"""The state machine answers as the previous release did, at its feature level, and goes on from its stores.
+"""The state machine answers as the last releases did, at their feature levels, and goes on from their stores.
 
 The real releases made the files in tests/data/releases, with record.py. A failure here means that nodes of two versions
 would diverge during an upgrade. Never record again to mend it: give the change a new feature level.
@@ -6,24 +6,28 @@ would diverge during an upgrade. Never record again to mend it: give the change 
 
 from __future__ import annotations
 
+from collections import Counter
 from itertools import takewhile
 
 import pytest
 
-from appliance import features
+from appliance import __version__, features
 from appliance.errors import CorruptData
 from appliance.model import Position
+from appliance.replication.membership.feature_levels import REQUIREMENTS
 from appliance.state import StateMachine, small_writes
 from appliance.state.operations import decode_command
 from raftberry.internal.v1.command_pb2 import Command
 from tests.state.fakes import FakeReader, seeds
+from tests.state.releases import additions_20
+from tests.state.releases.histories import ADDED_SUBJECTS, subjects_of
 from tests.state.releases.record import (
     RECORDED_FLEET_COUNT,
     YOUNG_COUNT,
     check_lines,
     upgrades,
 )
-from tests.state.releases.recordings import OLDER_LEVELS, levels_before, recorded
+from tests.state.releases.recordings import LEVELS, OLDER_LEVELS, levels_before, recorded
 from tests.state.releases.replay import (
     STEPS,
     Replay,
@@ -31,11 +35,15 @@ from tests.state.releases.replay import (
     replay,
     replay_fleet,
     replay_subject,
+    small_limits,
+    subject_options,
 )
-from tests.state.releases.subjects_19 import ALL_SUBJECTS, SUBJECTS_19
 
 pytestmark = pytest.mark.slow
-LEVEL = features.OLDEST
+NEW_OPERATIONS = additions_20.OPERATIONS | {
+    f"{kind}: {need.subject}": need.is_used for kind, needs in REQUIREMENTS.items() for need in needs
+}
+each_level = pytest.mark.parametrize("level", LEVELS)
 
 
 def restored(records: list[list[str]], index: int) -> StateMachine:
@@ -48,12 +56,12 @@ def formats(stores: list[dict]) -> set[tuple[str, str]]:
     return {(table, value[:2]) for store in stores for table, _, value in store["records"]}
 
 
-def unraised(kind: str, name: int | str) -> dict | None:
+def unraised(level: int, kind: str, name: int | str) -> dict | None:
     """Return the release's store just before a history's raise to its level. None if the history begins there.
 
-    The entries before it are of a level whose rules are gone.
+    Only the oldest level needs one: the entries before it are of a level whose rules are gone.
     """
-    return recorded(LEVEL, "unraised")[kind][name]
+    return recorded(level, "unraised")[kind][name] if level == features.OLDEST else None
 
 
 def check_first_level(theirs: dict) -> None:
@@ -66,36 +74,51 @@ def is_raise(step: str) -> bool:
     return decode_command(0, bytes.fromhex(step)).operations[0].HasField("raise_feature_level")
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(0, marks=pytest.mark.long)])
-def test_entries_have_the_results_hashes_and_formats_of_the_release(seed: int) -> None:
-    theirs = recorded(LEVEL)[seed]
+def test_the_feature_level_of_this_version_is_recorded() -> None:
+    major, minor, *_ = __version__.split(".")
 
-    ours = replay(theirs["history"], unraised("level", seed))
+    assert getattr(features, f"V{major}_{minor}", features.OLDEST) in LEVELS, "see tests/data/README.md"
+
+
+@each_level
+@pytest.mark.parametrize("seed", [1, pytest.param(0, marks=pytest.mark.long)])
+def test_entries_have_the_results_hashes_and_formats_of_the_release(level: int, seed: int) -> None:
+    theirs = recorded(level)[seed]
+
+    ours = replay(theirs["history"], unraised(level, "level", seed))
 
     check_first_level(theirs)
     check_lines(ours["lines"], theirs["lines"])
-    assert formats(ours["stores"]) <= formats([store for one in recorded(LEVEL) for store in one["stores"]])
+    assert formats(ours["stores"]) <= formats([store for one in recorded(level) for store in one["stores"]])
 
 
+@each_level
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
-def test_a_store_of_the_release_goes_on_as_it_did_there(seed: int) -> None:
-    theirs = recorded(LEVEL)[seed]
+def test_a_store_of_the_release_goes_on_as_it_did_there(level: int, seed: int) -> None:
+    theirs = recorded(level)[seed]
 
     for store in theirs["stores"]:
         check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
 
 
 @pytest.mark.parametrize(
-    "name", [f"{subject}-{seed}" for subject in ALL_SUBJECTS for seed in range(1 + (subject in SUBJECTS_19))]
+    ("level", "name"),
+    [
+        (level, f"{subject}-{seed}")
+        for level in LEVELS
+        for subject in subjects_of(level)
+        for seed in range(1 + (subject in ADDED_SUBJECTS[level]))
+    ],
 )
-def test_a_table_goes_through_a_dense_history_as_in_the_release(name: str) -> None:
-    history, lines = recorded(LEVEL, "subjects")[name]
+def test_a_table_goes_through_a_dense_history_as_in_the_release(level: int, name: str) -> None:
+    history, lines = recorded(level, "subjects")[name]
 
-    check_lines(replay_subject(history, unraised("subjects", name)), lines)
+    check_lines(replay_subject(history, unraised(level, "subjects", name)), lines)
 
 
-def test_the_stores_of_the_subjects_open_with_the_hashes_of_the_release() -> None:
-    for name, stores in recorded(features.V0_9, "stores").items():
+@each_level
+def test_the_stores_of_the_subjects_open_with_the_hashes_of_the_release(level: int) -> None:
+    for name, stores in recorded(level, "stores").items():
         assert list(map(hash_of_subject_store, stores)) == [store["hash"] for store in stores], name
 
 
@@ -129,32 +152,69 @@ def test_each_new_record_is_in_the_stores_of_level_19() -> None:
     assert any(one.cursor for state in states for one in state.alarms.instances.values())
 
 
+def counted_additions(level: int) -> Counter[str]:
+    """Return how often the subjects of a recording have each addition of level 20, in effect."""
+    counts: Counter[str] = Counter()
+    for history, lines in recorded(level, "subjects").values():
+        with small_limits():
+            state = StateMachine(subject_options())
+            for step, line in zip(history, lines, strict=True):
+                if step == "checkpoint":
+                    counts.update(name for name, is_in in additions_20.RECORDS.items() if is_in(state))
+                elif step not in STEPS:
+                    (operation,) = Command.FromString(bytes.fromhex(step)).operations
+                    state.apply(state.position.index + 1, 1, bytes.fromhex(step))
+                    if " APPLIED " in line and state.feature_level == level:
+                        counts.update(name for name, is_used in NEW_OPERATIONS.items() if is_used(operation))
+    return counts
+
+
+@each_level
+def test_each_addition_of_level_20_is_in_the_recordings_from_that_level_on(level: int) -> None:
+    is_new = level >= features.V0_10
+    stores = [store for pair in recorded(level, "stores").values() for store in pair]
+    keys = {(table, bytes.fromhex(key)[:1]) for store in stores for table, key, _ in store["records"]}
+    new_keys = {("descriptions", b"i"), ("descriptions", b"j"), ("settings", b"q"), ("settings", b"t")}
+
+    assert (keys >= new_keys, ("keys", "03") in formats(stores)) == (is_new, is_new)
+    if is_new:
+        assert counted_additions(level).keys() == {*NEW_OPERATIONS, *additions_20.RECORDS}
+
+
+@each_level
 @pytest.mark.parametrize("seed", seeds(3, RECORDED_FLEET_COUNT))
 @pytest.mark.parametrize(
     "merged_min", [small_writes.MERGED_READINGS_MIN, pytest.param(2, marks=pytest.mark.long)]
 )
 def test_the_merged_writes_of_many_sensors_have_the_verdicts_hashes_and_events_of_the_release(
-    monkeypatch: pytest.MonkeyPatch, seed: int, merged_min: int
+    monkeypatch: pytest.MonkeyPatch, level: int, seed: int, merged_min: int
 ) -> None:
     monkeypatch.setattr(small_writes, "MERGED_READINGS_MIN", merged_min)
-    history, lines = recorded(LEVEL, "fleets")[seed]
+    history, lines = recorded(level, "fleets")[seed]
 
-    check_lines(replay_fleet(history, unraised("fleets", seed)), lines)
+    check_lines(replay_fleet(history, unraised(level, "fleets", seed)), lines)
 
 
+@each_level
 @pytest.mark.parametrize("seed", seeds(10, YOUNG_COUNT))
-def test_entries_before_the_first_raise_have_the_results_and_hashes_of_the_release(seed: int) -> None:
-    theirs = recorded(LEVEL, "young")[seed]
+def test_entries_before_the_first_raise_have_the_results_and_hashes_of_the_release(
+    level: int, seed: int
+) -> None:
+    theirs = recorded(level, "young")[seed]
 
     check_first_level(theirs)
-    check_lines(replay(theirs["history"], unraised("young", seed))["lines"], theirs["lines"])
+    check_lines(replay(theirs["history"], unraised(level, "young", seed))["lines"], theirs["lines"])
 
 
-@pytest.mark.parametrize("older_level", levels_before(LEVEL))
-def test_the_records_of_an_older_release_go_on_as_they_did_in_the_previous_one(older_level: int) -> None:
-    answers = recorded(LEVEL, "upgrades")[str(older_level)]
+@pytest.mark.parametrize(
+    ("level", "older_level"), [(level, older) for level in LEVELS for older in levels_before(level)]
+)
+def test_the_records_of_an_older_release_go_on_as_they_did_in_the_previous_one(
+    level: int, older_level: int
+) -> None:
+    answers = recorded(level, "upgrades")[str(older_level)]
 
-    for job, lines in zip(upgrades(older_level, LEVEL), answers, strict=True):
+    for job, lines in zip(upgrades(older_level, level), answers, strict=True):
         check_lines(replay(*job)["lines"], lines)
 
 
