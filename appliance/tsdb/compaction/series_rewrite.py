@@ -28,8 +28,8 @@ from appliance.storage.store import Record
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, ref_id
-from appliance.tsdb.encoding.chunks import Span, load_chunk, raw_chunk
-from appliance.tsdb.encoding.columns import Chunk, Columns
+from appliance.tsdb.encoding.chunks import Span, load_chunk, of_integers, raw_chunk
+from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Chunk, Columns
 from appliance.tsdb.encoding.kinds import TEXT_KIND, VALUE_TYPES, kind_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
@@ -44,12 +44,15 @@ from appliance.tsdb.format.texts import TextRecord, decode_texts, encode_texts, 
 from appliance.tsdb.format.tombstones import Tombstone
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.iterator import read_ascending, rechunk
-from appliance.tsdb.query.reader import GATHERED_READINGS_MAX, Placement, StoredReadings
+from appliance.tsdb.query.reader import GATHERED_READINGS_MAX, Placement, StoredReadings, StoredRun
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.view import SeriesView, view_stored
 
 PLACEHOLDER_SENSOR: Final = "salvaged"
+
+_NEGATIVE_NAN_BITS: Final = -(1 << 51)
+"""The NaN that x86 computes. From there up to FLOAT_WHOLE_MAX, the bits of a float are those of no real reading."""
 
 
 def placeholder(ref: int) -> Names:
@@ -76,16 +79,47 @@ class _Placed(Struct):
 
 
 class _SalvagedReadings(StoredReadings):
-    """Keeps the whole tail of a series whose stats are lost, because only they say if it is older than a tombstone."""
+    """Reads series whose stats are lost, or whose tail is stale.
 
-    def __init__(self, store: StoreRemains, refs_with_stats: Container[int]) -> None:
+    It keeps the whole tail of a series without stats, because only they say if it is older than a tombstone.
+    doubtful_floats: the series of floats whose tail or segments may be from before a widening.
+    """
+
+    def __init__(
+        self, store: StoreRemains, refs_with_stats: Container[int], doubtful_floats: Container[int]
+    ) -> None:
         super().__init__(store)
         self._refs_with_stats = refs_with_stats
+        self._doubtful_floats = doubtful_floats
+
+    def tail_chunks(self, ref: int) -> tuple[Chunk, ...]:
+        chunks = super().tail_chunks(ref)
+        return tuple(map(_as_floats, chunks)) if ref in self._doubtful_floats else chunks
+
+    def _runs_in_segments(
+        self, view: SeriesView, compacted_index: int, tombstones: Sequence[Tombstone], span: Span
+    ) -> list[StoredRun]:
+        runs = super()._runs_in_segments(view, compacted_index, tombstones, span)
+        if view.series_ref not in self._doubtful_floats:
+            return runs
+        return [StoredRun(run.order, _as_floats(run.chunk), run.dropped) for run in runs]
 
     def _hidden_in_tail(self, tombstones: Sequence[Tombstone], placement: Placement) -> tuple[Span, ...]:
         return super()._hidden_in_tail(
             [tombstone for tombstone in tombstones if tombstone.ref in self._refs_with_stats], placement
         )
+
+
+def _as_floats(chunk: Chunk) -> Chunk:
+    """Return a chunk of a series of floats, in which the values that have the bits of usual integers are converted."""
+    try:
+        columns = load_chunk(chunk, value_type=FLOAT_TYPE, where="")
+    except CorruptData:
+        # The codec has integers.
+        return of_integers(chunk)
+    bits = columns.values.view(np.int64)
+    values = np.where((bits > _NEGATIVE_NAN_BITS) & (bits <= FLOAT_WHOLE_MAX), bits, columns.values)
+    return raw_chunk(columns.times, values.view(np.int64))[0]
 
 
 class SeriesRewrite:
@@ -137,7 +171,14 @@ class SeriesRewrite:
 
         `losses` and `emptied` are complete afterwards.
         """
-        readings = _SalvagedReadings(self._store, self._rows if self._are_rows_current else ())
+        with_stats: Container[int] = self._rows if self._are_rows_current else ()
+        doubtful_floats = {
+            ref
+            for ref, series in self._series.items()
+            if series.value_type is FLOAT_TYPE
+            and (ref not in with_stats or self._store.lost_in("heads", encode_id(ref), encode_id(ref + 1)))
+        }
+        readings = _SalvagedReadings(self._store, with_stats, doubtful_floats)
         views = map(self._view, self._series.values())
         rows: list[list[int]] = []
         for view in readings.gathered(views, lambda view: view, first=TIME_MIN, last=TIME_MAX):

@@ -7,6 +7,7 @@ from appliance.names.sites import INTEGERS_HEADER
 from appliance.state.retention.policies import drop_readings
 from tests.ingest.influx.test_databases import NORTH, SOUTH, forward, read, write
 from tests.ingest.line_port import THEN
+from tests.tsdb.series.test_widening import sent
 
 INTEGERS = {INTEGERS_HEADER: "1"}
 
@@ -30,6 +31,12 @@ async def test_neither_another_site_nor_a_database_widens_a_series(port):
     await forward(port, SOUTH, {0: 21.5})
     await write(port, "home", {1: 21.5}, status=400)
     assert (held(port), await read(port, "raftberry")) == (INTEGER_TYPE, {0: 215})
+
+
+async def test_floats_for_the_integers_of_a_local_program_are_refused_at_once(port):
+    await port.node.write(sent(port.node, {THEN: 215}, "m.w", writer=""), deadline_ns=None)
+    assert (await port.write(f"m,host=s w=21.5 {THEN + 1}", "/write", **NORTH)).status_code == 400
+    assert held(port) is INTEGER_TYPE
 
 
 async def test_integers_wake_a_resting_series_of_floats_with_the_type_of_its_roll_ups(port):

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from appliance.limits import PAGE_BYTES
 from appliance.storage.remains.journal import JournalRemains
 from tests.node.salvage.house import START_NS, House, salvage
+from tests.node.salvage.test_forwarding_marks import STORE
 from tests.tsdb.series.test_widening import sent
 
 pytestmark = pytest.mark.slow
@@ -35,3 +37,25 @@ def test_whichever_entry_is_lost_the_others_keep_their_readings(tmp_path: Path, 
         kept = {time: value for index in logged.keys() - {lost} for time, value in logged[index].items()}
         assert {time: found[time] for time in found.keys() - history.keys()} == kept
         assert history.items() <= found.items()
+
+
+@pytest.mark.parametrize("later_count", [0, 1, 9_000])
+def test_whichever_page_is_lost_no_integer_is_read_as_a_float(tmp_path: Path, later_count: int) -> None:
+    house = House(tmp_path / "data")
+    written: dict[int, float] = {}
+    for count, unit in ((9_000, 1), (600, 1), (3, 1), (1, 0.25), (later_count, 0.25)):
+        if count:
+            times = range(START_NS + len(written), START_NS + len(written) + count)
+            readings = {time: time * time % 977 * unit for time in times}
+            written |= readings
+            house.commit(sent(house, readings))
+            house.checkpoint()
+            house.trim()
+    house.directory.close()
+    content = (house.path / STORE).read_bytes()
+    for offset in range(0, len(content), PAGE_BYTES):
+        if any(content[offset : offset + PAGE_BYTES]):
+            damaged = content[:offset] + bytes(PAGE_BYTES) + content[offset + PAGE_BYTES :]
+            (house.path / STORE).write_bytes(damaged)
+            found = {time: value for time, (_, value) in salvage(house.path).readings().items()}
+            assert not dict(found.items() - written.items()), offset
