@@ -22,21 +22,26 @@ def is_at_terminal() -> bool:
     return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
 
 
-def ask(question: str, *, instead: str) -> str:
-    """Prompt on stderr and return the answer. If stdin is closed, UsageError suggests the flags `instead`."""
+def ask(question: str, *, instead: str | None) -> str:
+    """Prompt on stderr and return the answer.
+
+    If stdin is closed, UsageError suggests the flags `instead`. A command that has no such flags gets Abort.
+    """
     click.echo(question, nl=False, err=True)
     response = sys.stdin.readline() if sys.stdin else ""
     if not response:
         click.echo(err=True)
+        if instead is None:
+            raise click.Abort
         raise click.UsageError(
             f"Standard input is closed, so nobody can answer. Nothing was changed: give {instead}."
         )
     return response.strip()
 
 
-def confirm(question: str) -> None:
-    """Ask a yes/no question, with no as the default. Raises Abort on no, and UsageError if stdin is closed."""
-    if ask(f"{question} [y/N]: ", instead="--yes").lower() not in ("y", "yes"):
+def confirm(question: str, *, instead: str | None = "--yes") -> None:
+    """Ask a yes/no question, with no as the default. Raises Abort on no. For a closed stdin, see `ask`."""
+    if ask(f"{question} [y/N]: ", instead=instead).lower() not in ("y", "yes"):
         raise click.Abort
 
 

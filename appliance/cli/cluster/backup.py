@@ -475,7 +475,7 @@ def _confirm_restore(
     elif name_holder:
         effect = f", beside the cluster at {name_holder}"
     kept = f" A node's data in {config.data} is kept in a folder there." if has_content else ""
-    confirm(f"Make a new cluster of one from the backup{effect}?{kept}")
+    confirm(f"Make a new cluster of one from the backup{effect}?{kept}", instead=None)
 
 
 def _new_node(

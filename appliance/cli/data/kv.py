@@ -116,7 +116,7 @@ def put(
     # Only for a person, as it costs a further call.
     if is_at_terminal() and (holder := _holder_of(connection, key)):
         note(f"{key} is a lock, which {holder} holds. Its next renewal overwrites your value")
-        confirm("Overwrite the lock?")
+        confirm("Overwrite the lock?", instead=None)
     request = key_value_pb2.PutRequest(
         key=key,
         value=content,
