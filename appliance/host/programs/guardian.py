@@ -214,11 +214,15 @@ def _guard(
     group = os.getpgrp()
     os.setsid()
     status, until_s = _follow_orders(orders, program.pid, group, until_s, say)
-    _end_descendants(min(until_s, _now_s()) + grace_s, say)
-    if status is None:
-        # Only now, because a full pipe or a stopped terminal would block.
+    out_of_reach = _end_descendants(min(until_s, _now_s()) + grace_s, say)
+    if status is not None:
+        return status
+    # Only now, because a full pipe or a stopped terminal would block.
+    if out_of_reach:
+        say("the lock is no longer held. The program went on without it, and has now ended")
+    else:
         say("the lock is no longer held, so the program was ended")
-    return EXIT_TIME_IS_UP if status is None else status
+    return EXIT_TIME_IS_UP
 
 
 def _follow_orders(
@@ -274,8 +278,11 @@ def _reap(pid: int) -> int | None:
     return found
 
 
-def _end_descendants(kill_s: float, say: Callable[[str], object]) -> None:
-    """Send all descendants SIGTERM, and SIGKILL from this time on, until none is left."""
+def _end_descendants(kill_s: float, say: Callable[[str], object]) -> set[int]:
+    """Send all descendants SIGTERM, and SIGKILL from this time on, until none is left.
+
+    Return the pids of those that were out of reach, and could only be waited for.
+    """
     is_warned = False
     reported: set[int] = set()
     while _has_children():
@@ -294,6 +301,7 @@ def _end_descendants(kill_s: float, say: Callable[[str], object]) -> None:
                 except psutil.NoSuchProcess:
                     pass
         time.sleep(_POLL_S)
+    return reported
 
 
 def _report_out_of_reach(pid: int, outcome: str, say: Callable[[str], object]) -> None:
