@@ -50,7 +50,13 @@ class _RecordStore(ABC, Generic[Record]):
         self._node = node
         self._exists = exists
         self._unstored: dict[Series, Record] = {}
-        self._unstored_bytes = 0
+        self._queued_sizes: dict[Series, int] = {}
+        self._queued_bytes = 0
+        """The sizes of the new records whose commit has not begun, and their sum."""
+
+        self._committing_bytes = 0
+        """The table's size after the commit under way. Its records are in the table before it returns."""
+
         self._storing: asyncio.Task[None] | None = None
         self._prune_after_ns = 0
 
@@ -69,7 +75,9 @@ class _RecordStore(ABC, Generic[Record]):
     def store(self, records: Iterable[tuple[Series, Record]]) -> None:
         """Queue these records of series, and start to commit them. They usually reach the log before their readings."""
         for series, record in records:
-            self._unstored_bytes += 0 if series in self._unstored else self._bytes_of(series, record)
+            if series not in self._unstored:
+                self._queued_sizes[series] = self._bytes_of(series, record)
+                self._queued_bytes += self._queued_sizes[series]
             self._unstored[series] = record
         if self._unstored:
             self._start()
@@ -82,7 +90,7 @@ class _RecordStore(ABC, Generic[Record]):
 
     def has_space(self, size_bytes: int, bytes_max: int) -> bool:
         """Return whether a record of this size keeps the table within `bytes_max`. If not, start to prune it."""
-        if self._stored_bytes() + self._unstored_bytes + size_bytes <= bytes_max:
+        if max(self._stored_bytes(), self._committing_bytes) + self._queued_bytes + size_bytes <= bytes_max:
             return True
         if time.monotonic_ns() >= self._prune_after_ns:
             self._start()
@@ -98,11 +106,14 @@ class _RecordStore(ABC, Generic[Record]):
             await self._prune()
         while self._unstored:
             part = dict(islice(self._unstored.items(), limits.DESCRIBED_PER_OPERATION_MAX))
+            part_bytes = sum(self._queued_sizes.pop(series, 0) for series in part)
+            self._queued_bytes -= part_bytes
+            self._committing_bytes = self._stored_bytes() + part_bytes
             await self._write(part)
             for series, record in part.items():
                 if self._unstored[series] == record:
                     del self._unstored[series]
-        self._unstored_bytes = 0
+        self._committing_bytes = 0
 
     async def _prune(self) -> None:
         """Queue the removal of the records of deleted series.
