@@ -26,6 +26,9 @@ key of the [configuration](configuration.md).
 
 _DEFAULTS: Final = Config()
 
+IDLE_MINUTES: Final = f"{int(0.9 * IDLE_MS / 60_000)} to {round(2 * 1.1 * IDLE_MS / 60_000)}"
+"""gRPC varies the period by a tenth, and closes a connection only after a whole period in which no call began."""
+
 
 def size(size_bytes: int) -> str:
     """Format a size in the largest unit that gives a whole number."""
@@ -107,12 +110,13 @@ ROWS: Final = (
     ),
     (
         "Topics that feed series, kept for [limited MQTT users](mqtt.md#the-series-of-a-limited-user)",
-        f"{size(limits.FEEDS_BYTES_MAX)}. A series counts {limits.FEED_OVERHEAD_BYTES} bytes more than its names",
+        f"{size(limits.FEEDS_BYTES_MAX)}. A series counts {limits.FEED_OVERHEAD_BYTES} bytes more than its names "
+        "and its topic",
     ),
     (
         "Connections by gRPC",
         f"{CONNECTIONS_MAX:,} to each node. The node closes further ones, and reports "
-        f"[the problem](problems.md) `connection_limit`. It closes a connection after {IDLE_MS // 60_000} minutes "
+        f"[the problem](problems.md) `connection_limit`. It closes a connection after {IDLE_MINUTES} minutes "
         f"without a call. Up to {UNREAD_CALLS_MAX:,} calls may wait for a busy node, and gRPC cancels further ones",
     ),
     (
@@ -215,7 +219,8 @@ ROWS: Final = (
     (
         "Numbered writes whose repetition is recognised",
         f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers, and "
-        f"{limits.PRODUCER_DETAILS_MAX:,} in total",
+        f"{limits.PRODUCER_DETAILS_MAX:,} in total. A producer's share grows in steps, so it counts for up to "
+        "four times its writes, and for eight writes at least",
     ),
     (
         "Memory of a node",

@@ -9,6 +9,7 @@ from appliance.rpc import methods
 from tests.limits.broker_client import CONNACK, PUBACK, SUBACK, Client, Ended, broker_status, switch_broker
 from tests.limits.broker_packets import COMMAND, PERSISTENT, publish, publish_all, subscribe
 from tests.limits.manual.limit import Refused, Rig, batches, count, parts, refuse_unless, size, word
+from tests.limits.manual.series import names_of_series
 from tests.mqtt.broker.codec import client_packets as packets
 from tests.process.support.nodes import wait_for
 
@@ -104,6 +105,23 @@ def filters_of_a_packet(rig, size):
     subscribe_all(connect(rig), [f"lamp/{number}" for number in range(size)], at_once=size)
 
 
+@count("MQTT wills", "5,000", is_long=True)
+def wills(rig, numbers):
+    """Restart the node between the crowds, whose wills then wait. A will that is published early is retained."""
+    for some in batches(numbers, 1_700):
+        rig.node.kill()
+        for client in rig.clients:
+            client.close()
+        rig.node.serve()
+        switch_broker(rig.node, is_on=True)
+        for number in some:
+            will = f"lamp/{number}/set", b"off"
+            client = connect(rig, will=will, is_will_retained=True, keepalive_s=60_000)
+        # The acknowledgement follows the commit of all wills.
+        publish_all(client, [(COMMAND, b"on")])
+    refuse_unless(not broker_status(rig.node).retained_count)
+
+
 @count("MQTT wills", "16 MiB", margin=0.005)
 def total_bytes_of_wills(rig, numbers):
     for part in parts(len(numbers), 60_000):
@@ -147,10 +165,25 @@ def total_bytes_of_queues(rig, numbers):
     refuse_unless(broker_status(rig.node).queued_count == before + len(sizes))
 
 
-def describe(client: Client, numbers, unit: str) -> None:
-    components = {word(n): {"p": "sensor", "stat_t": f"{word(n)}/t", "unit_of_meas": unit} for n in numbers}
+@count("Persistent MQTT sessions", "262,000 entries", margin=0.002, is_long=True)
+def entries_of_all_queues(rig, numbers):
+    session_count = 100
+    if not numbers.start:
+        for _ in range(session_count):
+            subscribe_all(away := connect(rig, properties=PERSISTENT), [COMMAND], qos=1)
+            away.send(packets.DISCONNECT)
+    before, message_count = broker_status(rig.node).queued_count, len(numbers) // session_count
+    publish_all(connect(rig), [(COMMAND, b"on")] * message_count)
+    refuse_unless(broker_status(rig.node).queued_count == before + message_count * session_count)
+
+
+def describe(client: Client, numbers, unit: str, name_bytes: int = 0) -> None:
+    """Describe a device with a series for each number. name_bytes: of the names of series, device and room."""
+    entity = {"p": "sensor", "unit_of_meas": unit} | ({"name": "s" * name_bytes} if name_bytes else {})
+    components = {word(n): entity | {"stat_t": f"{word(n)}/t"} for n in numbers}
     device = word(numbers[0])
-    config = json.dumps({"dev": {"ids": device}, "cmps": components}).encode()
+    about = {"ids": device} | ({"name": "d" * name_bytes, "sa": "r" * name_bytes} if name_bytes else {})
+    config = json.dumps({"dev": about, "cmps": components}).encode()
     publish_all(client, [(f"homeassistant/device/{device}/config", config), (f"{word(numbers[-1])}/t", b"1")])
 
 
@@ -160,14 +193,51 @@ def unit_of(rig: Rig, number: int) -> str:
 
 
 @count("Series that MQTT discovery", "20,000", is_long=True)
-def discovered_series(rig, numbers):
+def discovered_series(rig, numbers, name_bytes=0):
     """Describe series 0 last, and anew each time. When that shows, the node has dealt with the others."""
     client, unit = connect(rig), word(numbers.stop)
-    for some in batches([*filter(None, numbers)], 200):
-        describe(client, some, "W")
+    devices = batches([*filter(None, numbers)], 200)
+    for some in devices:
+        describe(client, some, "W", name_bytes)
     describe(client, [0], unit)
     wait_for("the last description", lambda: unit_of(rig, 0) == unit)
-    refuse_unless(unit_of(rig, numbers[-1]))
+    refuse_unless(all(unit_of(rig, some[-1]) for some in devices))
+
+
+@count("Series that MQTT discovery", "4 MiB", margin=0.01, is_long=True)
+def total_bytes_of_descriptions(rig, numbers):
+    """Give each series three names of 200 bytes. Its own name, its unit and their framing add some 60 more."""
+    discovered_series(rig, range(numbers.start // 660, numbers.stop // 660), name_bytes=200)
+
+
+def hinted_devices(rig: Rig) -> set[str]:
+    changes = rig.call(methods.LIST_DEVICE_CHANGES).changes
+    return {change.device.removeprefix("homeassistant/") for change in changes}
+
+
+@count("Changes of devices", "50 hints", is_long=True)
+def hints(rig, numbers):
+    """Let each device change its unit after a reading, and see whether the first one still has its hint."""
+    client = connect(rig)
+    for number in numbers:
+        describe(client, [number], "Wh")
+    wait_for("the first units", lambda: all(unit_of(rig, number) == "Wh" for number in numbers))
+    for number in numbers:
+        describe(client, [number], "kWh")
+    wait_for("the last hint", lambda: word(numbers[-1]) in hinted_devices(rig))
+    refuse_unless(hinted_devices(rig) == set(map(word, range(numbers.stop))))
+
+
+@count("Topics that feed series", "4 MiB", is_long=True)
+def total_bytes_of_feeds(rig, numbers):
+    """Write series that count 512 bytes each, as a limited user whose topic does not name them."""
+    user = {"name": "wall", "publish": ["wall/#"]}
+    rig.call(methods.SET_MQTT_USERS, users=[{"user": user, "password": b"secret"}])
+    topic = "wall/".ljust(512 - 100 - len(word(0) + "t"), "x")
+    sensors = [word(number // 512) for number in numbers[::512]]
+    lines = ("\n".join(f"t,sensor={sensor} value=1" for sensor in some) for some in batches(sensors, 100))
+    publish_all(connect(rig, login=("wall", "secret")), [(topic, text.encode()) for text in lines])
+    refuse_unless({(sensor, "t") for sensor in sensors} <= names_of_series(rig))
 
 
 @count("Declared keys", "100 filters")
@@ -209,6 +279,12 @@ def total_bytes_of_users(rig, size):
 def filters_of_a_user(rig, size):
     filters = [word(number).ljust(400, "f") for number in range(size)]
     user = {"name": "device", "publish": filters, "subscribe": filters}
+    rig.call(methods.SET_MQTT_USERS, users=[{"user": user, "password_hash": HASH}])
+
+
+@size("MQTT users", "100 filters")
+def subscribed_filters_of_a_user(rig, size):
+    user = {"name": "device", "subscribe": [word(number) for number in range(size)]}
     rig.call(methods.SET_MQTT_USERS, users=[{"user": user, "password_hash": HASH}])
 
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from appliance.rpc.methods import Method
 from tests.limits.case import HANG_TIMEOUT_S
-from tests.process.support.nodes import Node
+from tests.process.support.nodes import Cluster
 
 UNITS: Final = {"KiB": 1 << 10, "MiB": 1 << 20, "days": 86_400}
 
@@ -22,10 +22,11 @@ class Refused(Exception):
 
 
 class Rig:
-    """A new node, and what stays open while a limit is tried."""
+    """A new cluster, its first node, and what stays open while a limit is tried."""
 
-    def __init__(self, node: Node, held: ExitStack) -> None:
-        self.node = node
+    def __init__(self, cluster: Cluster, held: ExitStack) -> None:
+        self.cluster = cluster
+        self.node = cluster.nodes[0]
         self.held = held
         self.clients = []
 
@@ -59,11 +60,12 @@ class Limit(Struct, frozen=True):
     reach: Callable[[Rig, int, int], None]
     """Takes the node from one amount to a larger one. Raises Refused."""
 
-    margin: float
+    margin: float = 0
     """The share by which the two trials keep away from the figure, where the node counts some bytes of its own."""
 
-    is_long: bool
-    said: str
+    is_long: bool = False
+    node_count: int = 1
+    said: str = ""
     """The words by which a refusal names the limit, if it does not give the figure."""
 
     @property
@@ -75,25 +77,21 @@ class Limit(Struct, frozen=True):
 LIMITS: Final[list[Limit]] = []
 
 
-def size(row: str, figure: str, *, margin: float = 0, is_long: bool = False, said: str = ""):
+def size(row: str, figure: str, **options):
     """Register a function that sends an input of a size, or makes the node hold so much in all."""
 
     def register(send: Callable[[Rig, int], object]):
-        LIMITS.append(
-            Limit(row, figure, send.__name__, lambda rig, _, end: send(rig, end), margin, is_long, said)
-        )
+        LIMITS.append(Limit(row, figure, send.__name__, lambda rig, _, end: send(rig, end), **options))
         return send
 
     return register
 
 
-def count(row: str, figure: str, *, margin: float = 0, is_long: bool = False, said: str = ""):
+def count(row: str, figure: str, **options):
     """Register a function that adds one thing for each number of a range."""
 
     def register(add: Callable[[Rig, range], object]):
-        LIMITS.append(
-            Limit(row, figure, add.__name__, lambda rig, *ends: add(rig, range(*ends)), margin, is_long, said)
-        )
+        LIMITS.append(Limit(row, figure, add.__name__, lambda rig, *ends: add(rig, range(*ends)), **options))
         return add
 
     return register

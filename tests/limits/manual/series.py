@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import time
 from urllib.parse import quote
 from urllib.request import urlopen
 
@@ -67,6 +68,11 @@ def means_weighted_by_time(rig, numbers):
 @count("Series of numbers", "125,000", is_long=True, said="of roll-ups")
 def standard_deviations(rig, numbers):
     fill_allowance(rig, numbers, "t@1h-Stddev.mean", "t@1d-Stddev.mean")
+
+
+@count("Series of numbers", "250,000", is_long=True, said="of roll-ups")
+def first_and_last_values(rig, numbers):
+    fill_allowance(rig, numbers, "t@1h-First.mean", "t@1h-Last.mean", "t@1d-First.mean", "t@1d-Last.mean")
 
 
 @count("Series of numbers", "200,000", is_long=True, said="of roll-ups")
@@ -339,12 +345,15 @@ def open_queries(rig, numbers):
     options = [("grpc.use_local_subchannel_pool", 1), ("grpc.http2.bdp_probe", 0)]
     for _ in numbers:
         channel = rig.held.enter_context(grpc.insecure_channel(rig.node.client_address, options))
+        began_s = time.monotonic()
         rig.clients.append(
             reading_pb2_grpc.ReadingServiceStub(channel).Query(reading_pb2.QueryRequest(**SERIES))
         )
         try:
             next(rig.clients[-1])
         except grpc.RpcError as error:
+            # A slow machine only lengthens the wait.
+            assert time.monotonic() - began_s > 1.9
             raise Refused(error.details()) from None
 
 
@@ -374,3 +383,29 @@ def remembered_producers(rig, numbers):
         rig.call(methods.WRITE, **numbered("first", 1))
     rig.call_all(methods.WRITE, (numbered(f"p{number}", 1) for number in numbers if number))
     refuse_unless(rig.call(methods.GET_PRODUCER, producer_id="first").highest_sequence)
+
+
+def write_numbered(rig: Rig, writes) -> None:
+    requests = (reading_pb2.StreamWriteRequest(**numbered(*each)) for each in writes)
+    responses = reading_pb2_grpc.ReadingServiceStub(rig.node.channel).StreamWrite(requests)
+    assert {response.status.code for response in responses} == {0}
+
+
+def repeat_first_writes(rig: Rig, producers) -> None:
+    repeated = rig.call_all(methods.WRITE, (numbered(producer, 1) for producer in producers))
+    assert all(response.duplicate for response in repeated)
+
+
+@count("Numbered writes", "250,000", margin=0.004, is_long=True, said="no longer known")
+def remembered_writes_of_all_producers(rig, numbers):
+    """Let each producer write 1,024 times."""
+    write_numbered(rig, ((word(number // 1_024), number % 1_024 + 1) for number in numbers))
+    repeat_first_writes(rig, map(word, range(numbers.stop // 1_024)))
+
+
+@count("Numbered writes", "250,000", margin=0.004, is_long=True, said="no longer known")
+def remembered_writes_of_rare_producers(rig, numbers):
+    """Let each producer write 65 times, which count as 256: the worst case."""
+    producers = [word(number) for number in range(numbers.stop // 256)]
+    write_numbered(rig, ((one, n) for one in producers[numbers.start // 256 :] for n in range(1, 66)))
+    repeat_first_writes(rig, producers)

@@ -7,7 +7,7 @@ import zoneinfo
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, parse_token
 from appliance.rpc import methods
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
-from tests.limits.manual.limit import Rig, batches, count, parts, refuse_unless, size, word
+from tests.limits.manual.limit import Refused, Rig, batches, count, parts, refuse_unless, size, word
 from tests.limits.manual.series import SERIES, fleet, write
 from tests.process.support.nodes import free_address
 
@@ -91,6 +91,23 @@ def members(rig, numbers):
         )
 
 
+@size("Members", "9 vote", is_long=True, node_count=10)
+def voters(rig, size):
+    """Take the vote from one of the founders, and promote learners until so many vote."""
+    cluster = rig.cluster
+    rig.node.wait_voters(9)
+    leader = cluster.leader()
+    voting = [peer.name for peer in leader.wait_voters(9).peers if peer.voter and peer.name != leader.name]
+    leader.command("members", "demote", voting[0])
+    learners = [peer.name for peer in leader.wait_voters(8).peers if not peer.voter]
+    for voter_count, name in enumerate(learners[: size - 8], 9):
+        if (
+            promoted := leader.command("members", "promote", name, "--timeout", "2m", status=None)
+        ).returncode:
+            raise Refused(promoted.stderr)
+        leader.wait_voters(voter_count)
+
+
 # policies and corrections --------------------------------------------------------------------------------
 
 
@@ -158,14 +175,15 @@ def previewed_corrections(rig, size):
     rig.call(methods.QUERY, **SERIES, preview=[strike("room", number) for number in range(size)])
 
 
-def replace(rig: Rig, device: str, series_count: int) -> None:
+def replace(rig: Rig, device: str, series_count: int, metric_bytes: int = 5) -> None:
+    metrics = [word(number).ljust(metric_bytes, "m") for number in range(series_count)]
     for age, day in (("old", 1), ("new", 2)):
         series = {
             "sensor": f"{age}-{device}",
             "time_unix_nano": [20_000 * DAY_NS + day * DAY_NS],
             "value": [1],
         }
-        rig.call(methods.WRITE, readings=[series | {"metric": word(n)} for n in range(series_count)])
+        rig.call(methods.WRITE, readings=[series | {"metric": metric} for metric in metrics])
     rig.call(
         methods.REPLACE_DEVICE, replacement={"old_device": f"old-{device}", "new_device": f"new-{device}"}
     )
@@ -175,6 +193,14 @@ def replace(rig: Rig, device: str, series_count: int) -> None:
 def changes_of_devices(rig, numbers):
     for number in numbers:
         replace(rig, word(number), 1)
+
+
+@count("Changes of devices", "2 MiB", margin=0.06, is_long=True)
+def total_bytes_of_changes_of_devices(rig, numbers):
+    """A change stores the 400 bytes of each series' names three times, and some 70 bytes beside them."""
+    device_bytes = 50 * 1_270
+    for number in range(numbers.start // device_bytes, numbers.stop // device_bytes):
+        replace(rig, word(number).ljust(200 - len("old-"), "d"), 50, metric_bytes=200)
 
 
 @size("Changes of devices", "500 series", is_long=True)
