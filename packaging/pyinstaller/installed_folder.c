@@ -8,6 +8,7 @@
 #define _GNU_SOURCE
 #include "installed_folder.h"
 
+#include <dirent.h>
 #include <fcntl.h>
 #include <ftw.h>
 #include <stdio.h>
@@ -23,6 +24,8 @@
 
 #define EXECUTABLE "/bin/raftberry"
 #define BUILD_OPTION "pyi-build-id " /* written by raftberry.spec */
+#define BUILD_DIGITS 16
+#define PARTIAL "partial"
 #define HOME_VARIABLE "_PYI_APPLICATION_HOME_DIR"
 
 #define FOR_EACH_ENTRY(entry, archive) \
@@ -126,17 +129,43 @@ static bool flush_filesystem(const char *folder)
     return is_flushed;
 }
 
+static bool is_ours(const char *name)
+{
+    bool is_build = strlen(name) == BUILD_DIGITS && strspn(name, "0123456789abcdef") == BUILD_DIGITS;
+    return is_build || strcmp(name, PARTIAL) == 0 || strcmp(name, ".") == 0 || strcmp(name, "..") == 0;
+}
+
+/* At another PREFIX than the package's, lib/raftberry may be somebody's sources, or a node's data. */
+static bool has_other_files(const char *parent)
+{
+    DIR *listing = opendir(parent);
+    if (listing == NULL) {
+        return false;
+    }
+    const struct dirent *entry;
+    do {
+        entry = readdir(listing);
+    } while (entry != NULL && is_ours(entry->d_name));
+    bool is_found = entry != NULL;
+    closedir(listing);
+    return is_found;
+}
+
 int installed_folder_make(struct PYI_CONTEXT *context)
 {
     struct place place;
     char *partial = context->application_home_dir;
-    if (geteuid() != 0 || !locate(context, &place) || pyi_path_join(partial, place.parent, "partial") == NULL) {
+    if (geteuid() != 0 || !locate(context, &place) || pyi_path_join(partial, place.parent, PARTIAL) == NULL) {
         fputs("raftberry: --unpack needs root, and an executable at PREFIX" EXECUTABLE "\n", stderr);
         return 2;
     }
     /* A node may be running from it. */
     if (is_usable(context->archive, &place)) {
         return 0;
+    }
+    if (has_other_files(place.parent)) {
+        fprintf(stderr, "raftberry: %s holds other files, so nothing was unpacked. Move them away.\n", place.parent);
+        return 1;
     }
     pyi_recursive_rmdir(place.parent);
     umask(077);

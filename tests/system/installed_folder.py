@@ -110,6 +110,15 @@ def test_a_full_disk_gets_its_space_back(executable: Path) -> None:
     assert (done.stdout, "No space left" in done.stderr) == ("1\n", True)
 
 
+def test_unpacking_deletes_nothing_of_a_folder_with_other_files(executable: Path) -> None:
+    notes = executable.parents[1] / "lib/raftberry/notes.txt"
+    notes.parent.mkdir()
+    notes.write_text("mine")
+    done = subprocess.run([executable, "--unpack"], capture_output=True, text=True, check=False)
+    assert (done.returncode, "holds other files" in done.stderr) == (1, True)
+    assert list(notes.parent.iterdir()) == [notes]
+
+
 def test_a_copy_does_not_depend_on_the_folder(executable: Path) -> None:
     unpack(executable)
     assert runs_from(Path(shutil.copy(executable, executable.with_name("copy")))) == IN_MEMORY
