@@ -195,6 +195,15 @@ def test_free_locks_use_the_channel_that_their_client_has(client, opened):
     assert len(opened) == 1
 
 
+def test_a_borrowed_channel_keeps_what_is_known_of_its_slow_link(node):
+    with connection.Connection([node.address]) as lender, lender.clone() as borrower:
+        channel = lender._channels[node.address] = lender._open_channel(node.address)
+        lender._names[node.address] = node.address
+        lender._watchdog.note_answer(channel, 3.0)
+        borrower.take_channels(lender)
+        assert borrower._watchdog._fastest_s[channel] == 3.0
+
+
 def test_a_held_lock_shares_its_channel_with_no_other_call(client, opened):
     client.put("valve", b"open")
     with client.lock("lock", ttl_s=HOUR_S):

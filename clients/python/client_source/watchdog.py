@@ -111,6 +111,11 @@ class Watchdog(Generic[Channel]):
         if took_s < CHECK_S:
             self._pause_s = self._paused_until_s = 0.0
 
+    def learn_from(self, other: Watchdog[Channel], channel: Channel) -> None:
+        """Take over what another watchdog knows of a channel's link."""
+        if channel in other._fastest_s:
+            self._fastest_s[channel] = other._fastest_s[channel]
+
     def begin(self, address: str, channel: Channel, haste: Haste) -> Wait[Channel]:
         wait = Wait(address, channel, haste, max(haste.check_s, 2 * self._fastest_s.get(channel, 0.0)))
         with self._changed:

@@ -382,6 +382,7 @@ class Connection:
             is_wanted = endpoint in (*self.endpoints, *self._rounds.learned) and address not in self._channels
             if is_wanted and (channel := other._channels.pop(address, None)):
                 self._names[address], self._channels[address] = endpoint, channel
+                self._watchdog.learn_from(other._watchdog, channel)
         # Checked afterwards, because another thread's `abort` may not have seen them.
         if self.is_aborted:
             self.close()
