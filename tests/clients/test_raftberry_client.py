@@ -112,6 +112,12 @@ def test_requests_grow_on_a_slow_disk_and_shrink_when_the_link_gets_slow_too(siz
     assert set(sent[1:]) == {128 << 10}
 
 
+def test_probes_that_have_waited_for_others_mislead_only_once_on_a_slow_link(size):
+    _, now_s = send_backlog(size, 625_000, (0.45, 0.45), count=5)
+    sent, _ = send_backlog(size, 625_000, now_s=now_s)
+    assert set(sent[5:]) == {128 << 10}
+
+
 @pytest.mark.parametrize(
     ("bytes_per_s", "flush_s"),
     [(625_000, (0.1, 0.3)), (300_000, (0.1, 0.3)), (10**6, (0.4, 0.4)), (10**7, (1, 4))],

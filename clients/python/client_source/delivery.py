@@ -72,6 +72,9 @@ class RequestSize:
             fixed_s = min(REQUEST_S, *self._probes_s) if len(self._probes_s) == PROBES else 0.0
             rate = size_bytes / max(took_s - fixed_s, 1e-6)
             is_fast = rate >= FAST_BYTES_PER_S
+            if self._proven_bytes and not is_fast:
+                # The probes may have waited for other senders, and would let the requests grow again.
+                self._probes_s.clear()
             self._proven_bytes = min(rate * REQUEST_S, 2 * size_bytes, BATCH_BYTES) if is_fast else 0.0
             self._slow_count += not is_fast
             self._noted_s = ended_s
