@@ -28,11 +28,11 @@ main()
 """A command that reports each import from the fork of its guardian on, which comes before the first call."""
 
 
-def locking(*options: str) -> Command:
+def locking(*options: str, key: str = "lock") -> Command:
     words = (
         "kv",
         "lock",
-        "lock",
+        key,
         "--ttl",
         "1h",
         *options,
@@ -75,3 +75,12 @@ def test_a_command_that_gives_up_imports_nothing(node: Node) -> None:
         wait_for("the holder", lambda: "running" in holder.stderr)
         with locking("-e", node.socket, "--wait", "200ms") as late:
             assert late_imports(late, 5) == []
+
+
+def test_a_message_with_a_control_character_imports_nothing(node: Node) -> None:
+    key = "lock\u202e"
+    with locking("-e", node.socket, key=key) as holder:
+        wait_for("the holder", lambda: "running" in holder.stderr)
+        with locking("-e", node.socket, "--wait", "0", key=key) as late:
+            assert late_imports(late, 5) == []
+            assert r"lock\u202e" in late.stderr
