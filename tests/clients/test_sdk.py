@@ -449,6 +449,23 @@ def test_only_a_long_backlog_probes_a_slow_disk_and_its_requests_grow_also_in_th
     assert (probes, max(sizes) > 900_000) == ((3, True) if count > 30_000 else (0, False))
 
 
+def test_bulk_goes_on_in_large_requests_after_a_failure(monkeypatch):
+    sizes = []
+
+    def call(_self, _method, request):
+        sizes.append(request.ByteSize())
+        if len(sizes) == 1:
+            raise failures.Unreachable("refused")
+
+    monkeypatch.setattr(base.RequestSize, "limit", lambda *_: base.BATCH_BYTES)
+    monkeypatch.setattr(connection.Connection, "call", call)
+    with Client(NOWHERE, spool=None) as client:
+        with client._outbox.backlog.changed:
+            client.write_many("pump", "bar", range(T, T + 240_000), [1.5] * 240_000)
+        assert client.flush(LONG_S)
+    assert max(sizes[2:]) > 900_000
+
+
 def test_a_large_request_gets_the_time_that_a_slow_link_needs(monkeypatch):
     needed_bytes_per_s = []
 
