@@ -445,7 +445,7 @@ def test_only_a_long_backlog_probes_a_slow_disk_and_its_requests_grow_also_in_th
         with client._outbox.backlog.changed:
             client.write_many("pump", "bar", range(T, T + count), [1.5] * count)
         assert client.flush(LONG_S)
-    probes = sum(size < 10_000 for size in sizes[:-1])
+    probes = sum(size < 40_000 for size in sizes[:-1])
     assert (probes, max(sizes) > 900_000) == ((3, True) if count > 30_000 else (0, False))
 
 

@@ -21,7 +21,7 @@ REQUEST_BYTES_MIN = 128 << 10
 """The nodes replicate a request as a whole, and other sensors wait behind it: for half a second at 5 Mbit/s."""
 
 REQUEST_S = 0.5
-"""How long a larger request may take, beyond the time of a tiny one."""
+"""How long a larger request may take, beyond the time of a probe."""
 
 FAST_BYTES_PER_S = 1_250_000
 """Below 10 Mbit/s, requests stay small. A link's buffers let a single one seem up to twice as fast as it is."""
@@ -30,9 +30,11 @@ OVERDUE_S = 2 * REQUEST_S
 """When a request counts as trouble. A node without a majority holds it for much longer, in case one returns."""
 
 
-PROBE_BYTES = REQUEST_BYTES_MIN // 16
+PROBE_BYTES = REQUEST_BYTES_MIN // 4
+"""A node commits what it can pack into 4 KiB with one flush, and more with two. A probe should need as many as bulk."""
+
 PROBES = 3
-"""The tiny requests by which a slow disk is told from a slow link. The quickest counts, because flushes vary."""
+"""The small requests by which a slow disk is told from a slow link. The quickest counts, because flushes vary."""
 
 REQUESTS_PER_PROBE = 16
 """After so many slow requests, the oldest probe is replaced. An SD card slows down when its cache is full."""
@@ -41,7 +43,7 @@ REQUESTS_PER_PROBE = 16
 class RequestSize:
     """Lets requests grow beyond REQUEST_BYTES_MIN while their size adds little to the time of a confirmation.
 
-    A slow disk delays a tiny request as much as a large one, and a slow link does not. So the size is probed downwards.
+    A slow disk delays a small request as much as a large one, and a slow link does not. So probes are small.
     """
 
     def __init__(self) -> None:
@@ -69,8 +71,9 @@ class RequestSize:
             self._slow_count, self._noted_s = 0, ended_s
         elif took_s > REQUEST_S or 2 * size_bytes >= self.limit(began_s):
             # A probe that takes longer than REQUEST_S is more likely to have waited for others on a full link.
-            fixed_s = min(REQUEST_S, *self._probes_s) if len(self._probes_s) == PROBES else 0.0
-            rate = size_bytes / max(took_s - fixed_s, 1e-6)
+            is_probed = len(self._probes_s) == PROBES
+            probe_bytes, probe_s = (PROBE_BYTES, min(REQUEST_S, *self._probes_s)) if is_probed else (0, 0.0)
+            rate = (size_bytes - probe_bytes) / max(took_s - probe_s, 1e-6)
             is_fast = rate >= FAST_BYTES_PER_S
             if self._proven_bytes and not is_fast:
                 # The probes may have waited for other senders, and would let the requests grow again.
