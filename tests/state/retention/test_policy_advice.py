@@ -52,7 +52,7 @@ def advice(
         ({"pump x": 50, "pump y": 50, "hall x": 1}, [], "'pump/*' --keep 45d --rollup 1h"),
         (PUMPS | {"hall v": 1}, [], "'pump*/v' --keep 45d --rollup 1h"),
         ({"a x": 34, "b y": 33, "c z": 33}, [], "'*/*' --keep 45d --rollup 1h"),
-        ({"-a;b x/y": 100}, [], "--keep 45d --rollup 1h -- '-a;b/x?y'"),
+        ({"-a;b x/y": 100}, [], "--keep 45d --rollup 1h -- '-a;b/x[/]y'"),
         # The owner's roll-ups stay.
         (
             PUMPS,
