@@ -12,7 +12,7 @@ import grpc
 import pytest
 from google.rpc import error_details_pb2, status_pb2
 from grpc import aio
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from appliance.api import open_streams, visible_status
 from appliance.api.access import present_caller
@@ -302,6 +302,7 @@ async def test_a_problem_that_is_not_listed_shows_a_limited_token_only_its_code(
     await node.change_members(AddLearner(2, "node-2", "h:1", promote=False), deadline_ns=None)
     problems = [Problem("no_majority", "no majority"), Problem("added_tomorrow", "cellar/safe is open")]
     own = with_problems(node.status(), problems)
+    own = replace(own, peers=tuple(replace(peer, connected=True) for peer in own.peers))
     of_peer = {"name": "node-2", "role": "follower", "alarms": list(own.alarms)}
 
     async def ask_peers(*_: object) -> dict[str, Any]:

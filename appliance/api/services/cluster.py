@@ -140,9 +140,15 @@ class ClusterService(Service):
         if not request.asks_peers or self._ask_peers is None:
             return _own_status(self._node.status())
         name = self._node.name
-        connected = [peer.name for peer in self._node.status().peers if peer.connected and peer.name != name]
-        responses = await self._ask_peers(connected, peers_wait_s(context))
-        response = _own_status(self._node.status())
+        asked = {name}
+        responses: dict[str, Mapping[str, Any]] = {}
+        own = self._node.status()
+        # A peer that connects during the wait, as after this node's start, must be asked before it counts as silent.
+        while unasked := {peer.name for peer in own.peers if peer.connected} - asked - responses.keys():
+            responses.update(await self._ask_peers(unasked, peers_wait_s(context)))
+            asked |= unasked
+            own = self._node.status()
+        response = _own_status(own)
         for peer in response.peers:
             if (status := _peer_status(responses.get(peer.name))) is not None:
                 response.peer_statuses.append(status)

@@ -35,6 +35,10 @@ RENEW_TICKS: Final = 20
 LEASE_NS: Final = 6_000_000_000
 """The time of three renewals: one may be late and one lost."""
 
+ASK_AGAIN_S: Final = 0.25
+"""The pause after which an inquiry is repeated. The bulk lanes of a new link connect a moment after it is up, and a
+request or an answer is dropped until then."""
+
 STATUS_FRESH_NS: Final = 3_500_000_000
 """The age up to which a peer's status counts. A node that catches up asks for one only every two seconds."""
 
@@ -244,10 +248,13 @@ class Observing:
         inquiry = _Inquiry(names)
         self._inquiries.add(inquiry)
         try:
-            self._ask_peers(wants_only_status=True)
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
-                    await inquiry.is_complete.wait()
+                    while not inquiry.is_complete.is_set():
+                        self._ask_peers(wants_only_status=True, skipped=inquiry.statuses.keys())
+                        with suppress(TimeoutError):
+                            async with asyncio.timeout(ASK_AGAIN_S):
+                                await inquiry.is_complete.wait()
         finally:
             self._inquiries.discard(inquiry)
         return inquiry.statuses
@@ -303,15 +310,18 @@ class Observing:
     def _is_catching_up(self) -> bool:
         return any(peer.name == self._name and peer.catch_up is not None for peer in self._describe().peers)
 
-    def _ask_peers(self, *, wants_past: bool = False, wants_only_status: bool = False) -> None:
+    def _ask_peers(
+        self, *, wants_past: bool = False, wants_only_status: bool = False, skipped: Collection[str] = ()
+    ) -> None:
         if self._links is None:
             return
         frame = self._links.frame()
         frame.observe.SetInParent()
         frame.observe.wants_past = wants_past
         frame.observe.wants_only_status = wants_only_status
-        for member in self._links.peers():
-            self._links.send(member, frame)
+        for member, name in self._links.peers().items():
+            if name not in skipped:
+                self._links.send(member, frame)
 
     # sending -----------------------------------------------------------------------------------------------
 

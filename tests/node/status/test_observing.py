@@ -239,6 +239,20 @@ async def test_an_inquiry_ends_with_the_last_answer_and_leaves_nothing_running(w
     assert not world.observing._inquiries
 
 
+async def test_an_inquiry_is_repeated_for_the_peers_whose_answer_is_lost(world: World, monkeypatch) -> None:
+    monkeypatch.setattr(module, "ASK_AGAIN_S", 0.001)
+    other = MemberId(3)
+    world.links.peers = lambda: {PEER: "node-2", other: "node-3"}
+    asking = asyncio.ensure_future(world.observing.peer_statuses(["node-2", "node-3"], 600))
+    await world.until_sent("observe", 2)
+    world.observation_frame(status=b'{"term": 4}')
+    world.links.sent.clear()
+    await world.until_sent("observe", 2)
+    assert {member for member, _ in world.links.sent} == {other}
+    world.observing.on_frame(other, peer_pb2.Frame(observation={"status": b'{"term": 5}'}))
+    assert await asking == {"node-2": {"term": 4}, "node-3": {"term": 5}}
+
+
 async def test_the_status_for_a_page_answers_an_inquiry_in_full(world: World) -> None:
     world.observing._private = lambda: {"auto_forward": {"big": {}}}
     world.observe_frame()
