@@ -30,6 +30,8 @@ TOPIC_CHARACTERS_SHOWN_MAX: Final = 120
 SILENT_AFTER_S: Final = 60.0
 """How long a new subscription may stay without a message before the status suspects its filter."""
 
+_RENAMING: Final = "The series then get new names, so move their alarms and panels"
+
 REFUSALS_MAX: Final = 100
 """The most refusals that ProtectedSeries remembers, which bounds its memory."""
 
@@ -221,7 +223,7 @@ class MixedSensors:
             texts.append(
                 f"the items of lists have more than {LABELS_MAX} names, so further ones may share a series: "
                 f"{', '.join(map(_shown, topics))}. Declare the key that names them with "
-                f"`{_declaring(topics[0], 'KEY')}`, or leave out --name if they are rows of one series"
+                f"`{_declaring(topics[0], 'KEY')}`, or leave out --name if they are rows of one series. {_RENAMING}"
             )
         return f"mqtt: {'; '.join(texts)}" if texts else ""
 
@@ -238,7 +240,7 @@ def _with_declaration(found: RecentEntries[str, str], is_undeclared: Callable[[s
         return ""
     listed = ", ".join(f"{_shown(topic)} (by {_shown(path)})" for topic, path in paths)
     topic, path = paths[0]
-    return f"{listed}. To keep them apart, type `{_declaring(topic, path.rpartition('.')[2])}`"
+    return f"{listed}. To keep them apart, type `{_declaring(topic, path.rpartition('.')[2])}`. {_RENAMING}"
 
 
 def _declaring(topic: str, key: str) -> str:

@@ -18,6 +18,11 @@ from raftberry_grpc.connection import Connection
 
 COLUMNS: Final = ("filter", "names", "time")
 
+_RENAMING_WARNING: Final = (
+    "warning: the series of these topics may get new names, and the old series then end. Move their alarms and "
+    "panels to the new names, which `raftberry series list` shows after the next messages"
+)
+
 
 @click.group()
 def keys() -> None:
@@ -63,7 +68,7 @@ def set_keys(
     """Declare the keys of the topics that match FILTER. That replaces all guesses there.
 
     If the declaration has no --name, no key names anything. An option that you do not give stays as it is. Series that
-    get another name begin anew, so check your alarms. `mqtt preview` shows the names.
+    get another name begin anew, so move their alarms and panels. `mqtt preview` shows the names.
 
     \b
     Examples:
@@ -73,6 +78,8 @@ def set_keys(
     wanted = mqtt_pb2.TopicKeys(filter=topic_filter, names=dict.fromkeys(names), time=time)
     response = connection.call(SET_TOPIC_KEYS, mqtt_pb2.SetTopicKeysRequest(keys=wanted, dry_run=dry_run))
     emit_one(_row(wanted) | changed_field(response), output)
+    if not stored.filter or stored.names != wanted.names:
+        note(_RENAMING_WARNING)
     if dry_run:
         note("nothing was changed")
 
@@ -102,6 +109,7 @@ def delete(connection: Connection, topic_filter: str, output: str) -> None:
     request = mqtt_pb2.DeleteTopicKeysRequest(filter=topic_filter)
     response = connection.call(DELETE_TOPIC_KEYS, request, is_repeatable=False)
     emit_one({"deleted": topic_filter, "index": response.index, "term": response.term}, output)
+    note(_RENAMING_WARNING)
 
 
 def declarations(connection: Connection) -> list[mqtt_pb2.TopicKeys]:
