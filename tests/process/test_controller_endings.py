@@ -83,6 +83,15 @@ def test_a_controller_loses_no_reading_and_hands_over(
             wait_for("all readings", lambda: taken("first") <= {one.value for one in reader.query("first")})
 
 
+# Python handles a signal that comes just before its main thread begins to wait only when that wait ends. The tests send
+# theirs at that very moment, so these programs have a timer, as a controller does.
+TICK = """
+import asyncio
+
+def tick():
+    asyncio.get_running_loop().call_later(0.05, tick)
+"""
+
 THREADED = """
 import asyncio, os, signal, sys, threading, time
 import raftberry_client
@@ -94,15 +103,18 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 client = Client(node)
 say = lambda text: os.write(1, f"{text}\\n".encode())
 
-def act():
-    say("acting")
+def act(announce=say):
+    announce("acting")
     os.read(0, 1)
 
 async def control():
+    tick()
     lock = await asyncio.to_thread(client.lock, "lock", ttl_s=int(ttl_s))
+    loop = asyncio.get_running_loop()
     try:
         with lock:
-            await asyncio.to_thread(act)
+            # Through the loop, or the signal might interrupt it while it starts a further thread.
+            await asyncio.to_thread(act, lambda text: loop.call_soon_threadsafe(say, text))
     finally:
         say(lock.is_held)
 
@@ -129,7 +141,7 @@ finally:
 @pytest.fixture
 def start_threaded(node: Node):
     def start(style: str, ttl_s: int = 3_600) -> subprocess.Popen[str]:
-        words = [sys.executable, "-c", THREADED, node.socket, style, str(ttl_s)]
+        words = [sys.executable, "-c", TICK + THREADED, node.socket, style, str(ttl_s)]
         pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
         program = stack.enter_context(subprocess.Popen(words, text=True, **pipes))
         stack.callback(program.kill)
@@ -185,6 +197,7 @@ raftberry_client.UNWIND_S = 3_600
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 async def control():
+    tick()
     client = Client(sys.argv[1])
     try:
         await asyncio.to_thread(client.lock, "lock", ttl_s=3_600)
@@ -201,7 +214,7 @@ asyncio.run(control())
     ("number", "client_at_end"), [(signal.SIGTERM, "keep"), (signal.SIGINT, "keep"), (signal.SIGINT, "close")]
 )
 def test_a_stopped_standby_of_asyncio_leaves_no_lock(node: Node, number: int, client_at_end: str) -> None:
-    words = [sys.executable, "-c", STANDBY, node.socket, client_at_end]
+    words = [sys.executable, "-c", TICK + STANDBY, node.socket, client_at_end]
     with Client(node.socket, spool=None) as client, ExitStack() as stack:
         # An ordinary key makes the standby say that it waits.
         client.put("lock", "in the way")
