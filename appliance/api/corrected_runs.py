@@ -6,7 +6,8 @@ minimum or maximum is out of range, as in a query after the readings were droppe
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +24,9 @@ from appliance.tsdb.query.corrected_roll_ups import RollUpName, stored_statistic
 from appliance.tsdb.query.correcting import ParseRollUp
 from appliance.util.cached_property import cached_property
 
+_AT: Final = ord("@")
+"""The mark of a roll-up's metric. A key is searched several times as fast for a number as for bytes."""
+
 
 class CorrectedRuns:
     """The runs of one entry after the corrections."""
@@ -37,6 +41,33 @@ class CorrectedRuns:
     def concerns(self, key: SeriesKey) -> bool:
         """Return whether a series of numbers has corrections, or is a roll-up of one that has."""
         return not is_text_key(key) and (key in self._corrections.keys or self._roll_up_name(key) is not None)
+
+    def roll_ups_among(self, keys: Iterable[SeriesKey]) -> list[int]:
+        """Return the indexes of the series that are roll-ups of one that has corrections."""
+        return [index for index, key in enumerate(keys) if _AT in key and self._roll_up_name(key)]
+
+    def correct_singles(
+        self,
+        keys: Sequence[SeriesKey],
+        kinds: NDArray[np.int64],
+        times: NDArray[np.int64],
+        bits: NDArray[np.int64],
+    ) -> list[int]:
+        """Correct one number for each key, in place, and return the indexes of the hidden ones.
+
+        No key may be that of a corrected roll-up. For a single number, the arrays of `of` cost several times as much.
+        """
+        corrected_keys, floats = self._corrections.keys, bits.view(np.float64)
+        hidden = []
+        for index in (index for index, key in enumerate(keys) if key in corrected_keys):
+            own = self._corrections.by_names[names_of(keys[index])]
+            stored = bits.item(index) if kinds.item(index) == INTEGER_KIND else floats.item(index)
+            shown = own.shown(times.item(index), stored)
+            if shown is None:
+                hidden.append(index)
+            elif own.converts:
+                kinds[index], floats[index] = FLOAT_KIND, shown
+        return hidden
 
     def of(self, run: WrittenRun) -> WrittenRun:
         """Return what the corrections show of a run that they concern. It may have no readings."""
@@ -68,7 +99,7 @@ class CorrectedRuns:
         )
 
     def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
-        if b"@" not in key:
+        if _AT not in key:
             return None
         sensor, metric = names_of(key)
         name = self._parse_roll_up(metric)
@@ -101,9 +132,7 @@ class CorrectedRuns:
     @cached_property
     def _roll_up_runs(self) -> dict[SeriesKey, list[WrittenRun]]:
         found: dict[SeriesKey, list[WrittenRun]] = {}
-        for run in (
-            run for written in self._entry for run in written.runs() if b"@" in run.key and run.count
-        ):
+        for run in (run for written in self._entry for run in written.runs() if _AT in run.key and run.count):
             found.setdefault(run.key, []).append(run)
         return found
 

@@ -92,7 +92,7 @@ class WatchMessages:
                 *names_of(written.key)
             ):
                 fields += _run_fields(written, texts, corrected)
-        if not fields:
+        if not any(fields):
             return []
         *groups, last = _grouped(fields)
         return [*map(b"".join, groups), b"".join([_INDEX_TAG, varint(applied.index), *last])]
@@ -128,20 +128,23 @@ def _batch_fields(
 ) -> list[bytes]:
     """Encode the parts of a batch with the indexes `parts` as Readings fields, in order.
 
-    Parts with a single number and no correction are encoded together, by numpy.
+    Parts with a single number are encoded together, by numpy. Such a number has an empty field if it is hidden.
     """
     kinds = written.series[parts] & KIND_MASK
     is_single = (written.lengths[parts] == 1) & (kinds != TEXT_KIND)
     if corrected:
-        is_single &= [not corrected.concerns(written.keys[part]) for part in parts.tolist()]
+        # The correction of a window needs its other statistics.
+        is_single[corrected.roll_ups_among(map(written.keys.__getitem__, parts.tolist()))] = False
     singles = parts[is_single]
     fields: list[bytes] = []
     if len(singles):
         keys = list(map(written.keys.__getitem__, singles.tolist()))
         at = written.begins[singles]
-        fields += readings_bytes.single_numbers(
-            _READINGS_TAG, keys, kinds[is_single], written.times[at], written.bits[at]
-        )
+        columns = kinds[is_single], written.times[at], written.bits[at]
+        hidden = corrected.correct_singles(keys, *columns) if corrected else []
+        fields += readings_bytes.single_numbers(_READINGS_TAG, keys, *columns)
+        for index in hidden:
+            fields[index] = b""
     if len(singles) == len(parts):
         return fields
     others = np.flatnonzero(~is_single)

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import math
 import random
+from itertools import product
 
 import pytest
+from msgspec.structs import replace
 
 from appliance import limits
 from appliance.api import watch_messages
 from appliance.api.columns import MESSAGE_BYTES_TARGET
+from appliance.api.corrected_runs import CorrectedRuns
 from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.node.reads.watches import AppliedEffects
 from appliance.state import written
 from appliance.state.operations import delete_series
+from appliance.tsdb.corrections import Correction, CorrectionKind, Corrections
 from raftberry.v1.reading_pb2 import Readings, WatchResponse
 from tests.api.write.writing import WritingNode, random_readings, request_of, rows_of
 from tests.traced_memory import traced_memory
@@ -33,6 +38,12 @@ def singles(count, metric="m"):
     return [
         Readings(sensor=f"s{one}", metric=metric, time_unix_nano=[one], value=[-one]) for one in range(count)
     ]
+
+
+def corrected_runs(node: WritingNode, entry: AppliedEffects, corrections: list[Correction]) -> CorrectedRuns:
+    return CorrectedRuns(
+        entry.effects.readings, Corrections.of(corrections), node.state.corrections.parse_roll_up
+    )
 
 
 @pytest.mark.slow
@@ -79,6 +90,54 @@ def test_a_run_that_no_watcher_wants_is_not_decompressed(monkeypatch):
     entry = applied(WritingNode(), long, *singles(2))
     told = WatchMessages().of(entry, WantedSeries(lambda sensor, _: sensor != "long", True, "short"))
     assert readings_in(told) == singles(2)
+
+
+def test_single_numbers_are_corrected_as_runs_are_but_without_their_arrays(monkeypatch):
+    rules = [
+        [],
+        [{"kind": CorrectionKind.CONVERT, "factor": 0.001, "offset": 0.0}],
+        [{"kind": CorrectionKind.CONVERT, "factor": 1.8, "offset": 32.0, "start_time_unix_nano": 2}] * 2,
+        [{"kind": CorrectionKind.RANGE, "min": 0.0}],
+        [
+            {"kind": CorrectionKind.RANGE, "max": 6e3},
+            {"kind": CorrectionKind.CONVERT, "factor": -3.0, "offset": 1.0},
+        ],
+    ]
+    values = [
+        *({"value": [number]} for number in (5100.0, -1.5, -0.0, 1e308, math.inf, math.nan)),
+        *({"int_value": [number]} for number in (5100, -1, 2**53 + 1)),
+    ]
+    node, elements, corrections = WritingNode(), [], []
+    for number, (own, value, time) in enumerate(product(rules, values, (1, 2))):
+        elements.append(Readings(sensor=f"s{number}", metric="m", time_unix_nano=[time], **value))
+        corrections += [Correction(f"s{number}", "m", **fields) for fields in own]
+    elements.insert(70, Readings(sensor="pair", metric="m", time_unix_nano=[1, 2], value=[1, 2]))
+    applied(node, *elements)
+    entry = applied(node, *elements)
+    corrected = corrected_runs(node, entry, corrections)
+    runs = [run for batch in entry.effects.readings for run in batch.runs()]
+    as_runs = AppliedEffects(entry.index, replace(entry.effects, readings=runs))
+    expected = WatchMessages().of(as_runs, ALL, corrected)
+    assert 0 < len(readings_in(expected)) < len(elements)
+    monkeypatch.delattr(CorrectedRuns, "of")
+    assert WatchMessages().of(entry, ALL, corrected) == expected
+
+
+def test_a_single_window_gets_the_correction_of_its_source():
+    node = WritingNode()
+    elements = [*singles(20), Readings(sensor="s1", metric="m@1h.mean", time_unix_nano=[0], value=[3])]
+    applied(node, *elements)
+    entry = applied(node, *elements)
+    doubled = corrected_runs(node, entry, [Correction("s1", "m", CorrectionKind.CONVERT, factor=2.0)])
+    assert readings_in(WatchMessages().of(entry, ALL, doubled))[-1].value == [6]
+
+
+def test_an_entry_whose_numbers_are_all_hidden_gives_no_message():
+    node = WritingNode()
+    applied(node, *singles(20))
+    entry = applied(node, *singles(20))
+    ranges = [Correction(one.sensor, "m", CorrectionKind.RANGE, min=1.0) for one in singles(20)]
+    assert WatchMessages().of(entry, ALL, corrected_runs(node, entry, ranges)) == []
 
 
 @pytest.mark.slow
