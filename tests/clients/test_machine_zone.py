@@ -32,7 +32,7 @@ def test_a_true_name_is_kept(zone_with, name):
     assert zone_with(name) == zone_with(f":{name}") == name
 
 
-@pytest.mark.parametrize("name", ["Europe/Rome", "America/Chicago", "Asia/Kolkata"])
+@pytest.mark.parametrize("name", ["Europe/Rome", "America/Chicago", "Asia/Kolkata", "Pacific/Auckland"])
 @pytest.mark.parametrize("place", ["copy", "zoneinfo/Etc/UTC", "zoneinfo/Europe/Berlin"])
 def test_a_file_that_is_copied_or_mounted_over_another_zone_gives_its_own(
     zone_with, monkeypatch, tmp_path, name, place

@@ -67,7 +67,9 @@ def _names(claimed: str) -> Iterator[str]:
     """Yield `claimed` and then all names, with Europe/Rome before its aliases such as Europe/Vatican."""
     yield claimed
     tables = (folder / "zone1970.tab" for folder in _zone_folders())
-    places = next((table.read_text("utf-8").split() for table in tables if table.is_file()), [])
+    words = next((table.read_text("utf-8").split() for table in tables if table.is_file()), [])
+    # The table also has the codes of countries, and `NZ` is an alias.
+    places = [word for word in words if "/" in word]
     names = zoneinfo.available_timezones()
     yield from sorted(names.intersection(places))
     yield from sorted(names.difference(places))
