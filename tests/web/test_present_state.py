@@ -233,6 +233,28 @@ def test_a_stale_form_does_not_replace_the_name_of_the_cluster(tour, page):
     call(page, "ClusterService/SetClusterName", name="")
 
 
+def test_a_shared_address_that_no_node_can_hold_is_replaced(tour, page):
+    sent = []
+
+    def take(request_route):
+        sent.append(request_route.request.post_data_json)
+        request_route.fulfill(json={})
+
+    unheld = call(page, "AddressService/GetAddress") | {"address": "192.168.1.50"}
+    with (
+        page.route("**/AddressService/GetAddress", lambda one: one.fulfill(json=unheld)),
+        page.route("**/AddressService/SetAddress", take),
+    ):
+        go(page, "#/settings")
+        page.reload()
+        press(page, "Set a new address")
+        expect(field(page, "Address")).to_have_value("")
+        field(page, "Address").fill("192.168.2.50")
+        press(page, "Set the address")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+    assert sent == [{"address": "192.168.2.50"}]
+
+
 def test_a_view_and_a_price_are_saved_again_unless_they_were_changed_meanwhile(tour, page):
     def save(*, is_stale):
         sheet(page).get_by_role("button", name="Save", exact=True).click()

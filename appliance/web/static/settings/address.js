@@ -11,11 +11,11 @@ import { ChangeButton, DeleteButton, section } from "./section.js";
 const IPV4 = /^\d{1,3}(\.\d{1,3}){3}$/;
 
 /** Resolve to a true value if an address was set. `nearby` is an address in the nodes' network, for the example. */
-export const askForAddress = (nearby = "", present = "") =>
-  openDialog(html`<${AddressDialog} nearby=${nearby} present=${present} />`);
+export const askForAddress = (nearby = "", present = "", initial = present) =>
+  openDialog(html`<${AddressDialog} nearby=${nearby} present=${present} initial=${initial} />`);
 
-/** @param {{ nearby: string, present: string }} props */
-function AddressDialog({ nearby, present }) {
+/** @param {{ nearby: string, present: string, initial: string }} props */
+function AddressDialog({ nearby, present, initial }) {
   const [isProbing, setProbing] = useState(false);
   const example = IPV4.test(nearby) && !isLoopback(nearby) ? nearby.replace(/\d+$/, "250") : "192.168.1.50";
   const check = (/** @type {string} */ text) =>
@@ -23,7 +23,7 @@ function AddressDialog({ nearby, present }) {
   const about = present
     ? `Devices and browsers that use ${present} reach no node after a change.`
     : "One node holds this address beside its own. If that node fails, another takes it over.";
-  const values = { address: present };
+  const values = { address: initial };
   /** @param {typeof values} typed */
   async function set({ address }) {
     refuseStale("The shared address", present, (await call("AddressService/GetAddress")).address);
@@ -40,10 +40,10 @@ function AddressDialog({ nearby, present }) {
   <//>`;
 }
 
-/** Ask for an address in the network that the nodes are in now. */
-async function askForNewAddress() {
+/** Ask for an address in the network that the nodes are in now. @param {string} present */
+async function askForNewAddress(present) {
   const { nodes } = await call("ClusterService/ListArrivals");
-  return askForAddress(splitAddress(nodes[0]?.ports?.web ?? "").host);
+  return askForAddress(splitAddress(nodes[0]?.ports?.web ?? "").host, present, "");
 }
 
 export const AddressSection = section(
@@ -65,7 +65,7 @@ export const AddressSection = section(
         ${
           holder
             ? html`<${ChangeButton} onPress=${set}>Change<//>`
-            : html`<${ChangeButton} class="primary" onPress=${askForNewAddress}>Set a new address<//>`
+            : html`<${ChangeButton} class="primary" onPress=${() => askForNewAddress(address)}>Set a new address<//>`
         }
       </div>`;
   },
