@@ -41,6 +41,7 @@ from appliance.errors import (
     Fatal,
     InvalidArgument,
     NotApplied,
+    WrittenByNewer,
 )
 from appliance.host.peer_calls import decode_call, encode_call
 from appliance.host.wired import one_wire
@@ -935,6 +936,7 @@ TARGETS: Final[dict[str, Target]] = {
                 [SpoolRecord(number=1, readings=[{"sensor": "s", "text": b"on"}]).SerializeToString()] * 2, 0
             )
         ],
+        (WrittenByNewer,),
         words=[SPOOL_MARKER],
     ),
     "carried_readings": Target(
