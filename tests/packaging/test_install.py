@@ -5,12 +5,13 @@ The whole installation is tried by script/check install, on fresh machines.
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.archives import unpack
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "script/install"
@@ -131,7 +132,7 @@ def test_a_version_that_cannot_read_the_data_is_refused(tmp_path: Path, version:
 def test_old_data_ends_an_upgrade_before_the_node_is_stopped(
     tmp_path: Path, commit: str, is_installed: bool, accepted: bool
 ) -> None:
-    shutil.unpack_archive(ROOT / f"tests/data/stored-{commit}.tar.xz", tmp_path / "stored")
+    unpack(ROOT / f"tests/data/stored-{commit}.tar.xz", tmp_path / "stored")
     if is_installed:
         (tmp_path / "current").mkdir()
     answer = call(

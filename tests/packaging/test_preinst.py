@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import tarfile
 from pathlib import Path
 
 import pytest
+
+from tests.archives import unpack
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -15,8 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def preinst(folder: Path, commit: str | None, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run the script beside a node that sends the backup of this release. None: the node is stopped."""
     if commit:
-        with tarfile.open(ROOT / f"tests/data/stored-{commit}.tar.xz") as archive:
-            archive.extract("backup", folder)
+        unpack(ROOT / f"tests/data/stored-{commit}.tar.xz", folder)
     command = folder / "raftberry"
     command.write_text(f"#!/bin/sh\nexec cat {folder}/backup\n")
     command.chmod(0o755)

@@ -41,6 +41,7 @@ from appliance.storage.identity import decode_identity, encode_identity
 from appliance.tsdb.format.segments import read_segments
 from appliance.tsdb.options import SegmentSizes
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
+from tests.archives import unpack
 from tests.process.support.client import BySeries, all_readings, by_series, write_request
 from tests.process.support.membership import add_member, restored
 from tests.process.support.nodes import THIS_TREE, Cluster, Node, Program, raftberry
@@ -162,7 +163,7 @@ class Stored:
     """An unpacked archive. A check uses up the directory that it names, unless that is refused or salvaged."""
 
     def __init__(self, archive: Path, folder: Path) -> None:
-        shutil.unpack_archive(archive, folder)
+        unpack(archive, folder)
         self.folder = folder
         self._answers = json.loads((folder / "answers.json").read_text())
         self.level: int = self._answers["level"]
