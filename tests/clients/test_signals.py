@@ -215,7 +215,9 @@ ENDINGS = {
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_signal_spools_first_and_ends_each_kind_of_program(tmp_path, ending):
     program, expected = ENDINGS[ending]
-    command = [sys.executable, "-c", f"{HANGING}if True:{program}", tmp_path / "spool"]
+    # From 3.12 on, Python itself warns of a fork beside threads.
+    python = [sys.executable, "-W", "ignore:This process:DeprecationWarning"]
+    command = [*python, "-c", f"{HANGING}if True:{program}", tmp_path / "spool"]
     done = subprocess.run(command, cwd=PACKAGE, check=False, capture_output=True, text=True, timeout=HANG_S)
     assert (done.returncode, done.stdout, base.count_if_unlocked(tmp_path / "spool")) == expected, done.stderr
     assert done.stderr == ""

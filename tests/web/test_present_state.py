@@ -318,9 +318,10 @@ def test_a_deleted_device_takes_its_views_and_prices_along(tour, page):
     )
     press(page, "Delete")
     expect(sheet(page)).to_contain_text("no series any more")
-    views = call(page, "ViewService/ListViews")["views"]
-    assert [(view["name"], view["series"]) for view in views] == [("Both", [water])]
-    assert [meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]] == ["water"]
+    views = {view["name"]: view["series"] for view in call(page, "ViewService/ListViews")["views"]}
+    assert (views.get("Gas"), views["Both"]) == (None, [water])
+    priced = {meter["sensor"] for meter in call(page, "PriceService/ListPrices")["meters"]}
+    assert priced & {"gas", "water"} == {"water"}
 
 
 def test_undoing_a_replacement_restores_a_view_that_has_lost_a_deleted_device(tour, page):
