@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.cluster.sandbox import find_sandbox
+
 AS_ROOT = ("unshare", "--mount")
 AS_ANY_USER = ("unshare", "--map-root-user", "--mount")
 """The kernel refuses this in a chroot, also to root."""
@@ -29,3 +31,11 @@ def mount_namespace(folder: Path, ways=(AS_ROOT, AS_ANY_USER)) -> tuple[str, ...
 
 def require_mounts(folder: Path) -> None:
     mount_namespace(folder, [AS_ROOT])
+
+
+def network_sandbox(folder: Path) -> tuple[str, ...]:
+    """Return the words that run a command with mounts and networks of its own. Skip the test if nothing can mount."""
+    mount_namespace(folder)
+    words, reason = find_sandbox()
+    assert words, reason
+    return words

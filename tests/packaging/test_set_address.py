@@ -13,8 +13,7 @@ from appliance.cli.cluster.address import PROBING_S
 from appliance.host.address_unit import SOCKET_PATH
 from appliance.replication.serving.lease import LIFETIME_NS
 from appliance.times.nanoseconds import SECOND_NS
-from tests.mounts import mount_namespace
-from tests.system.cluster.sandbox import find_sandbox
+from tests.mounts import network_sandbox
 
 pytestmark = pytest.mark.slow
 
@@ -48,10 +47,7 @@ OWN = "10.78.0.1/24 10.78.0.7/32"
 
 @pytest.fixture(scope="module")
 def sandbox(tmp_path_factory) -> tuple[str, ...]:
-    mount_namespace(tmp_path_factory.mktemp("probe"))
-    words, reason = find_sandbox()
-    assert words, reason
-    return words
+    return network_sandbox(tmp_path_factory.mktemp("probe"))
 
 
 def output_of(sandbox: tuple[str, ...], steps: str, *arguments: str) -> list[str]:

@@ -16,9 +16,9 @@ from typing import Any, Final
 from zeroconf import AddressResolverIPv4  # type: ignore[attr-defined]
 from zeroconf.asyncio import AsyncZeroconf
 
+from tests.mounts import network_sandbox
 from tests.process.support.forks import FORKS
 from tests.process.support.nodes import ROOT, Node, Program
-from tests.system.cluster.sandbox import find_sandbox
 from tests.system.commands import enter, run
 
 SUBNET: Final = "10.78.0"
@@ -83,8 +83,7 @@ def in_network(test: Callable[[Path], None]) -> Callable[[Path], None]:
 
     @functools.wraps(test)
     def run_inside(tmp_path: Path) -> None:
-        sandbox, reason = find_sandbox()
-        assert sandbox, reason
+        sandbox = network_sandbox(tmp_path)
         command = [*sandbox, sys.executable, "-m", __name__, test.__module__, test.__name__, str(tmp_path)]
         subprocess.run(command, cwd=ROOT, env=Program().environment, check=True)
 
