@@ -7,7 +7,6 @@ minimum or maximum is out of range, as in a query after the readings were droppe
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,14 +17,11 @@ from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.corrections import Corrections, SeriesCorrections, Stretch
 from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, concatenate
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of
+from appliance.tsdb.encoding.series_keys import AT_SIGN, SeriesKey, is_text_key, key_of, names_of
 from appliance.tsdb.query.corrected import without_hidden
 from appliance.tsdb.query.corrected_roll_ups import RollUpName, stored_statistic
 from appliance.tsdb.query.correcting import ParseRollUp
 from appliance.util.cached_property import cached_property
-
-_AT: Final = ord("@")
-"""The mark of a roll-up's metric. A key is searched several times as fast for a number as for bytes."""
 
 
 class CorrectedRuns:
@@ -44,7 +40,7 @@ class CorrectedRuns:
 
     def roll_ups_among(self, keys: Iterable[SeriesKey]) -> list[int]:
         """Return the indexes of the series that are roll-ups of one that has corrections."""
-        return [index for index, key in enumerate(keys) if _AT in key and self._roll_up_name(key)]
+        return [index for index, key in enumerate(keys) if AT_SIGN in key and self._roll_up_name(key)]
 
     def correct_singles(
         self,
@@ -99,7 +95,7 @@ class CorrectedRuns:
         )
 
     def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
-        if _AT not in key:
+        if AT_SIGN not in key:
             return None
         sensor, metric = names_of(key)
         name = self._parse_roll_up(metric)
@@ -132,8 +128,9 @@ class CorrectedRuns:
     @cached_property
     def _roll_up_runs(self) -> dict[SeriesKey, list[WrittenRun]]:
         found: dict[SeriesKey, list[WrittenRun]] = {}
-        for run in (run for written in self._entry for run in written.runs() if _AT in run.key and run.count):
-            found.setdefault(run.key, []).append(run)
+        for run in (run for written in self._entry for run in written.runs()):
+            if AT_SIGN in run.key and run.count:
+                found.setdefault(run.key, []).append(run)
         return found
 
 

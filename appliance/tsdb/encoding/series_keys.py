@@ -21,6 +21,9 @@ SeriesKey = bytes
 Names = tuple[str, str]
 """Sensor and metric."""
 
+AT_SIGN: Final = ord("@")
+"""The key of each roll-up contains it. A key is searched several times as fast for a number as for bytes."""
+
 
 @lru_cache(maxsize=1024)
 def varint(number: int) -> bytes:
