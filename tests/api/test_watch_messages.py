@@ -136,7 +136,7 @@ def test_an_entry_whose_numbers_are_all_hidden_gives_no_message():
     node = WritingNode()
     applied(node, *singles(20))
     entry = applied(node, *singles(20))
-    ranges = [Correction(one.sensor, "m", CorrectionKind.RANGE, min=1.0) for one in singles(20)]
+    ranges = [Correction(run.sensor, "m", CorrectionKind.RANGE, min=1.0) for run in singles(20)]
     assert WatchMessages().of(entry, ALL, corrected_runs(node, entry, ranges)) == []
 
 

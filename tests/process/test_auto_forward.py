@@ -15,7 +15,7 @@ import pytest
 from appliance.node.recovery.backup_file import BackupReader
 from tests.forward.receiver import TAKEN, LineReceiver, line_receiver
 from tests.process.support.client import readings_of, write
-from tests.process.support.nodes import STEADY, Cluster, Command, Node, raftberry, wait_for
+from tests.process.support.nodes import STEADY, THIS_TREE, Cluster, Command, Node, raftberry, wait_for
 from tests.process.support.writers import wait_more, writing
 
 
@@ -25,9 +25,9 @@ def receiver() -> Iterator[LineReceiver]:
         yield receiver
 
 
-def auto_forward(node: Node, *words: str, token: str = "", status: int = 0) -> str:
+def auto_forward(node: Node, *words: str, token: str = "", status: int = 0, program=THIS_TREE) -> str:
     words = ("auto-forward", *words, "-e", node.socket, "--timeout", "60s")
-    with Command(*words, settings={"INFLUX_TOKEN": token}) as command:
+    with Command(*words, program=program, settings={"INFLUX_TOKEN": token}) as command:
         done = command.wait(status=status)
     return done.stdout + done.stderr
 

@@ -242,7 +242,7 @@ def test_a_shared_address_that_no_node_can_hold_is_replaced(tour, page):
 
     unheld = call(page, "AddressService/GetAddress") | {"address": "192.168.1.50"}
     with (
-        page.route("**/AddressService/GetAddress", lambda one: one.fulfill(json=unheld)),
+        page.route("**/AddressService/GetAddress", lambda route: route.fulfill(json=unheld)),
         page.route("**/AddressService/SetAddress", take),
     ):
         go(page, "#/settings")

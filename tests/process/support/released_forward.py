@@ -19,8 +19,8 @@ from typing import Any, Final
 from raftberry.v1 import reading_pb2
 from tests.forward.receiver import TAKEN, Answer, LineReceiver, line_receiver
 from tests.process.support.client import key_of, send, write
-from tests.process.support.nodes import THIS_TREE, Cluster, Command, Node, Program, raftberry, wait_for
-from tests.process.test_auto_forward import shown
+from tests.process.support.nodes import THIS_TREE, Cluster, Command, Node, Program, wait_for
+from tests.process.test_auto_forward import auto_forward, shown
 
 SENSORS: Final = 12
 LENGTH: Final = 10_000
@@ -137,8 +137,7 @@ def check_auto_forward(folder: Path, release: Program) -> None:
         first, second = cluster.nodes
         trial = Trial(first, receiver, "auto")
         trial.write(0, FIRST_NS, LENGTH)
-        options = "--interval", "1s", "-e", first.socket, "--timeout", "60s"
-        raftberry("auto-forward", "on", receiver.url, *options, program=release)
+        auto_forward(first, "on", receiver.url, "--interval", "1s", program=release)
         wait_for("the history", lambda: "all stored readings" in first.log + second.log, timeout_s=TIMEOUT_S)
         # The release stores its position right after it has said so.
         wait_for("the position", lambda: shown(first)["state"] == "up to date", timeout_s=TIMEOUT_S)
