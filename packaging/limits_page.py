@@ -20,8 +20,8 @@ from appliance.util.addresses import DEFAULT_PORTS
 LEAD: Final = """\
 # Limits and defaults
 
-A request beyond a limit is refused, and the error names the limit. The limits are fixed, except where a row names a
-key of the [configuration](configuration.md).
+Unless its row says otherwise, a request beyond a limit is refused, and the error names the limit. The limits are
+fixed, except where a row names a key of the [configuration](configuration.md).
 """
 
 _DEFAULTS: Final = Config()
