@@ -18,8 +18,7 @@ MEMBERS_MAX: Final = 2_000
 """The most members of an object that are examined in one step. A larger object is past the limits on values anyway."""
 
 _INEXACT_DIGITS: Final = 16
-_INEXACT_INTEGER: Final = re.compile(rf"(?<![\d.])\d{{{_INEXACT_DIGITS}}}", re.ASCII)
-"""An integer that a float may round."""
+"""A float may round an integer of this length."""
 
 _TOKEN: Final = re.compile(r""""[^"]*+"?|([^\s"'\\{}\[\],:]++)|\S""")
 """A string, a bare word (the group), or any other character."""
@@ -36,12 +35,17 @@ class LongInteger(float):
         self.digits = digits
 
 
-def _integer(digits: str) -> float:
-    return float(digits) if len(digits) < _INEXACT_DIGITS else LongInteger(digits)
+class _Integers(dict[str, float]):
+    """The value of each integer, by its digits."""
+
+    def __missing__(self, digits: str) -> float:
+        return float(digits) if len(digits) < _INEXACT_DIGITS else LongInteger(digits)
 
 
-_DECODER: Final = json.JSONDecoder(parse_int=float, object_pairs_hook=tuple, strict=False)
-_EXACT_DECODER: Final = json.JSONDecoder(parse_int=_integer, object_pairs_hook=tuple, strict=False)
+_INTEGERS: Final = _Integers({str(number): float(number) for number in range(-99, 1000)})
+"""A text is decoded in one step, which is longest if it is full of short integers. So those need no call in Python."""
+
+_DECODER: Final = json.JSONDecoder(parse_int=_INTEGERS.__getitem__, object_pairs_hook=tuple, strict=False)
 
 
 def parse(text: str) -> Steps[object]:
@@ -50,9 +54,8 @@ def parse(text: str) -> Steps[object]:
     Objects are `Members`, numbers are floats, and other bare words are text. Raises ValueError, and RecursionError if
     the text is nested too deeply.
     """
-    decoder = _EXACT_DECODER if _INEXACT_INTEGER.search(text) else _DECODER
     try:
-        return decoder.decode(text)
+        return _DECODER.decode(text)
     except ValueError:
         yield
     # Without escaped quotes, _TOKEN needs no repeated group, which would take memory for each escape.
@@ -69,4 +72,4 @@ def parse(text: str) -> Steps[object]:
         tokens.append(token)
         if count % ITEMS_PER_STEP == 0:
             yield
-    return decoder.decode(" ".join(tokens).lstrip())
+    return _DECODER.decode(" ".join(tokens).lstrip())
