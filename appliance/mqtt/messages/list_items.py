@@ -111,7 +111,7 @@ _SERIAL: Final = re.compile(r"\A\d++\Z|(?=[a-f]{0,7}\d)[\da-f]{8}", re.ASCII | r
 """An id that a program may have counted or drawn for one row."""
 
 
-class _Item(Struct):
+class _Item(Struct, gc=False):
     """An item of a list. `members` are those that give neither its name, its time nor its quality."""
 
     position: Leaf
