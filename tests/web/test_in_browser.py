@@ -240,7 +240,7 @@ def test_a_device_is_replaced_and_deleted_on_a_phone(tour):
         choice = field(page, "New device")
         choice.select_option(choice.locator("option", has_text="newpump").get_attribute("value"))
         expect(page.get_by_role("list", name="Pairs")).to_contain_text("Old readings are converted")
-        expect(page.get_by_role("dialog").last).to_contain_text("for 100 years instead of for ever")
+        expect(page.get_by_role("dialog").last).to_contain_text("newpump/* gets the longer retention")
         press(page, "Replace")
         expect(page.get_by_role("dialog")).to_contain_text([re.compile("was replaced by")])
         press(page, "Delete device")
