@@ -136,10 +136,9 @@ def enlarged(request: Any, path: tuple[FieldDescriptor, ...], size: int) -> byte
     elif field.message_type is not None and field.message_type.GetOptions().map_entry:
         keys = (delimited(1, b"%06d" % key) for key in range(size // 10))
         large = b"".join(delimited(field.number, key) for key in keys)
-    elif field.message_type is not None:
-        large = delimited(field.number, b"") * (size // 2)
-    elif field.type == field.TYPE_STRING:
-        large = delimited(field.number, b"a") * (size // 3)
+    elif field.message_type is not None or field.type == field.TYPE_STRING:
+        item = delimited(field.number, b"" if field.message_type else b"a")
+        large = item * (size // len(item))
     else:
         large = delimited(field.number, b"\x01" * (size // 8 * 8))
     return request.SerializeToString() + large
