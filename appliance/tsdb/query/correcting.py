@@ -16,7 +16,15 @@ from msgspec.structs import replace
 from appliance.names.globs import is_pattern, literal_prefix, matcher
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
 from appliance.tsdb.encoding.kinds import DELETED, VALUE_TYPES
-from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, key_of, names_of, text_key
+from appliance.tsdb.encoding.series_keys import (
+    AT_SIGN,
+    Names,
+    SeriesKey,
+    is_text_key,
+    key_of,
+    names_of,
+    text_key,
+)
 from appliance.tsdb.query.corrected import CorrectedReadings
 from appliance.tsdb.query.corrected_roll_ups import CorrectedRollUp, RollUpName
 from appliance.tsdb.selector import Selector
@@ -85,7 +93,7 @@ class Correcting:
         found: dict[Names, int] = {}
         for row in rows if continued_by else ():
             key = stats.keys[row]
-            if b"@" not in key or is_text_key(key) or Series(stats, row).value_type is None:
+            if AT_SIGN not in key or is_text_key(key) or Series(stats, row).value_type is None:
                 continue
             old_sensor, old_metric = names_of(key)
             source, _, ending = old_metric.rpartition("@")
@@ -151,7 +159,7 @@ class Correcting:
         return replace(view, dropped_before=max(view.dropped_before, own.dropped_before))
 
     def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
-        if b"@" not in key or is_text_key(key):
+        if AT_SIGN not in key or is_text_key(key):
             return None
         sensor, metric = names_of(key)
         if (sensor, metric.rpartition("@")[0]) not in self.corrections.by_names:
