@@ -36,6 +36,7 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "one long number": lambda size: '{"time":' + "1" * size + "}",
     "a long number among short ones": lambda size: "[" + "1," * (size // 2 - 10) + "1" * 18 + "]",
     "integers of four digits": lambda size: "[" + "1000," * (size // 5 - 1) + "1]",
+    "negative zeros": lambda size: "[" + "-0," * (size // 3 - 1) + "1]",
     "a time with spaces": lambda size: json.dumps({"time": "2026-01-05" + " " * size + "x"}),
     "a long key and a long list": lambda size: json.dumps({"k" * (size // 2): [1] * (size // 6)}),
     "a long key and much text": lambda size: json.dumps({"k" * (size // 20): ["x"] * (size // 6)}),

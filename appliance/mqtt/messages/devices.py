@@ -12,13 +12,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, LongInteger, Members
+from appliance.mqtt.messages.lenient_json import EXACT_DIGITS_MAX, MEMBERS_MAX, LongInteger, Members
 
 NAME_CHARACTERS_MAX: Final = 100
 """The longest model, id or channel. A longer text is no name."""
-
-EXACT_DIGITS_MAX: Final = 15
-"""The most digits that a float always holds exactly. A longer string of digits is an identifier."""
 
 SHELLY_EVENTS: Final = "/events/rpc"
 

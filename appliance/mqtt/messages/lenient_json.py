@@ -17,8 +17,8 @@ Members = tuple[tuple[str, object], ...]
 MEMBERS_MAX: Final = 2_000
 """The most members of an object that are examined in one step. A larger object is past the limits on values anyway."""
 
-_INEXACT_DIGITS: Final = 16
-"""A float may round an integer of this length."""
+EXACT_DIGITS_MAX: Final = 15
+"""The most digits that a float always holds exactly. A longer string of digits is an identifier."""
 
 _TOKEN: Final = re.compile(r""""[^"]*+"?|([^\s"'\\{}\[\],:]++)|\S""")
 """A string, a bare word (the group), or any other character."""
@@ -39,10 +39,10 @@ class _Integers(dict[str, float]):
     """The value of each integer, by its digits."""
 
     def __missing__(self, digits: str) -> float:
-        return float(digits) if len(digits) < _INEXACT_DIGITS else LongInteger(digits)
+        return float(digits) if len(digits) <= EXACT_DIGITS_MAX else LongInteger(digits)
 
 
-_INTEGERS: Final = _Integers({str(number): float(number) for number in range(-99, 1000)})
+_INTEGERS: Final = _Integers({digits: float(digits) for digits in ("-0", *map(str, range(-99, 1000)))})
 """A text is decoded in one step, which is longest if it is full of short integers. So those need no call in Python."""
 
 _DECODER: Final = json.JSONDecoder(parse_int=_INTEGERS.__getitem__, object_pairs_hook=tuple, strict=False)
