@@ -30,6 +30,6 @@ class RollUpEnds:
 
 def _ends(keys: Iterable[SeriesKey]) -> dict[str, int]:
     # An `@` of the sensor, or a length of 64, gives an end that is none, and may be no UTF-8.
-    counts = Counter(key[key.rindex(b"@") :] for key in keys if AT_SIGN in key)
+    counts = Counter(key[key.rindex(AT_SIGN) :] for key in keys if AT_SIGN in key)
     decoded = ((end.decode(errors="replace"), count) for end, count in counts.items())
     return {end: count for end, count in decoded if is_roll_up(f"m{end}")}
