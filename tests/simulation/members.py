@@ -58,6 +58,9 @@ class MemberFaults:
         self.counts = counts
         self._number = 0
         self._leaving: set[MemberId] = set()
+        self.unanswered: list[Change] = []
+        """The changes that the operator still asks for, also after the faults have ended."""
+
         self.kinds: dict[str, tuple[int, Strike]] = {
             "add_member": (4 * SECOND_NS, self._add_member),
             "remove_member": (5 * SECOND_NS, self._remove_member),
@@ -176,6 +179,7 @@ class MemberFaults:
         """
         is_answered = False
         asked = 0
+        self.unanswered.append(change)
 
         def answered(outcome: Configuration | NotApplied | OutcomeUnknown) -> None:
             nonlocal is_answered
@@ -183,9 +187,11 @@ class MemberFaults:
                 return
             if isinstance(outcome, Configuration):
                 is_answered = True
+                self.unanswered.remove(change)
                 done(outcome)
             elif isinstance(outcome, NotApplied) and not isinstance(outcome, NoLeader):
                 is_answered = True
+                self.unanswered.remove(change)
                 self.counts["member_refused"] += 1
                 if asked == 1:
                     refused()

@@ -54,6 +54,15 @@ def test_a_leader_whose_link_fails_after_a_trial_in_vain_is_replaced_when_the_ne
         finish(world)
 
 
+def test_a_seed_weakens_its_voters_only_after_a_late_removal() -> None:
+    with calm_world(is_tiny=False) as world:
+        stop_clients(world)
+        leaving = next(one for one in world.machines if one is not leader_of(world))
+        world.members._remove(leaving.member_id)
+        world._weaken()
+        assert leaving.is_removed
+
+
 def alarms_while_the_leader_is_weak(weakness: Weakness) -> None:
     with calm_world(is_tiny=False, mode=Mode.ALARMS) as world:
         world.run_for(3 * SECOND_NS)
