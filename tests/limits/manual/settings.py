@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zoneinfo
 
+from appliance.limits import SCANS_MAX
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, parse_token
 from appliance.rpc import methods
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
@@ -142,16 +143,21 @@ def strike(sensor: str, number: int) -> dict:
     return {"sensor": sensor, "metric": "t", "kind": "KIND_STRIKE"} | span
 
 
+def add_corrections(rig, corrections):
+    """Each call queries its series, so more at once would meet the limit on queries."""
+    rig.call_all(methods.ADD_CORRECTION, ({"correction": one} for one in corrections), at_once=SCANS_MAX)
+
+
 @count("Corrections", "5,000", is_long=True)
 def corrections(rig, numbers):
     write(rig, fleet(range(1_000)))
-    rig.call_all(methods.ADD_CORRECTION, ({"correction": strike(f"fleet/{n % 1_000}", n)} for n in numbers))
+    add_corrections(rig, (strike(f"fleet/{n % 1_000}", n) for n in numbers))
 
 
 @count("Corrections", "200", is_long=True)
 def corrections_of_a_series(rig, numbers):
     write(rig, ["room"])
-    rig.call_all(methods.ADD_CORRECTION, ({"correction": strike("room", number)} for number in numbers))
+    add_corrections(rig, (strike("room", number) for number in numbers))
 
 
 @count("Corrections", "16 series")
