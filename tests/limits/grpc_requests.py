@@ -6,6 +6,7 @@ The cases come from the services' descriptors, so a new method or field gets its
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 import grpc
@@ -30,7 +31,7 @@ from raftberry.v1 import (
     reading_pb2,
     view_pb2,
 )
-from tests.limits.case import Case, Target, unique
+from tests.limits.case import HANG_TIMEOUT_S, Case, Target, unique
 
 BYTES: Final = limits.MESSAGE_BYTES_MAX - 1_000
 SMALL_BYTES: Final = 65_000
@@ -92,16 +93,22 @@ ANSWERED: Final = (
 
 
 def call(target: Target, method: MethodDescriptor, request: bytes) -> str:
-    """Call a method and return its status. A watch ends after its first message."""
+    """Call a method and return its status. A watch ends after its first message.
+
+    As by HTTP, the target's timeout is for each part of an answer. Raises TimeoutError if a stream is silent for it.
+    """
     path = f"/{method.containing_service.full_name}/{method.name}"
-    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=target.timeout_s)
-    try:
-        for _ in responses:
-            if method.name.startswith("Watch"):
-                responses.cancel()
-                break
-    except grpc.RpcError as error:
-        return error.code().name
+    timeout_s = HANG_TIMEOUT_S if method.server_streaming else target.timeout_s
+    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=timeout_s)
+    with ThreadPoolExecutor(1) as reader:
+        try:
+            while reader.submit(next, responses, None).result(target.timeout_s) is not None:
+                if method.name.startswith("Watch"):
+                    break
+        except grpc.RpcError as error:
+            return error.code().name
+        finally:
+            responses.cancel()
     return "OK"
 
 
