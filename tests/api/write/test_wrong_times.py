@@ -9,11 +9,10 @@ from grpc import RpcError
 
 from appliance.errors import InvalidArgument
 from appliance.ingest.influx.values import YEAR_1970_NS
-from appliance.node.waiting import wait_until
 from appliance.rpc.methods import STREAM_WRITE, WRITE, Method
 from raftberry.v1 import reading_pb2
 from tests.api.harness import Api
-from tests.memory_node import NOW_NS
+from tests.memory_node import NOW_NS, until
 
 
 async def write(api: Api, method: Method, times: list[int], **fields: object) -> list[tuple[str, str]]:
@@ -38,7 +37,7 @@ async def test_one_time_in_milliseconds_refuses_the_request_unless_it_is_importe
     with suppress(RpcError, InvalidArgument):
         await write(api, method, times)
     # The node records a refusal when the call has ended, which may be after the client has its status.
-    await wait_until(lambda: bool(api.node.arrivals.report().refusals), None)
+    await until(lambda: api.node.arrivals.report().refusals)
     (refusal,) = api.node.arrivals.report().refusals
     assert f"{times[-1]} is in milliseconds" in refusal.detail
     assert len(api.node.operations) == before
