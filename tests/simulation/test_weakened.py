@@ -54,13 +54,15 @@ def test_a_leader_whose_link_fails_after_a_trial_in_vain_is_replaced_when_the_ne
         finish(world)
 
 
-def test_a_seed_weakens_its_voters_only_after_a_late_removal() -> None:
+def test_a_seed_weakens_its_voters_only_after_a_late_removal(monkeypatch: pytest.MonkeyPatch) -> None:
+    writers: list[Machine] = []
+    monkeypatch.setattr("tests.simulation.world.run_weakened", lambda _, voters, *__: writers.extend(voters))
     with calm_world(is_tiny=False) as world:
         stop_clients(world)
         leaving = next(one for one in world.machines if one is not leader_of(world))
         world.members._remove(leaving.member_id)
         world._weaken()
-        assert leaving.is_removed
+        assert writers == [one for one in world.machines if one is not leaving]
 
 
 def alarms_while_the_leader_is_weak(weakness: Weakness) -> None:

@@ -82,7 +82,7 @@ SMALL_SUMMARIES = SummarySizes(row_readings_min=6, record_rows_max=8, due_blocks
 
 HEAL_NS_MAX = 30 * SECOND_NS
 REST_NS_MAX = 15 * SECOND_NS
-ANSWER_NS_MAX = 300 * SECOND_NS
+MEMBER_CHANGE_NS_MAX = 300 * SECOND_NS
 """The operator asks a random machine about once a second, and perhaps only one of nine can answer."""
 
 ACKNOWLEDGED_MIN = 1_000
@@ -342,7 +342,7 @@ class World:
         """Weaken the leader, a minority or all voters of the healed cluster, and check it again afterwards."""
         if self.members.unanswered:
             # A change may still remove a voter, whose writes would then wait for good.
-            self.run_until(lambda: not self.members.unanswered, bound_ns=ANSWER_NS_MAX)
+            self.run_until(lambda: not self.members.unanswered, bound_ns=MEMBER_CHANGE_NS_MAX)
             self._rest(HEAL_NS_MAX)
         rng = self._rng("weakened")
         voters = [machine for machine in self._voters() if machine.member_id in self.membership().voters]
