@@ -98,8 +98,9 @@ def call(target: Target, method: MethodDescriptor, request: bytes) -> str:
     As by HTTP, the target's timeout is for each part of an answer. Raises TimeoutError if a stream is silent for it.
     """
     path = f"/{method.containing_service.full_name}/{method.name}"
-    timeout_s = HANG_TIMEOUT_S if method.server_streaming else target.timeout_s
-    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=timeout_s)
+    # The node derives its own deadline from the caller's, so a unary call carries the target's.
+    total_timeout_s = HANG_TIMEOUT_S if method.server_streaming else target.timeout_s
+    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=total_timeout_s)
     with ThreadPoolExecutor(1) as reader:
         try:
             while reader.submit(next, responses, None).result(target.timeout_s) is not None:

@@ -48,6 +48,7 @@ WAYS: Final[dict[str, Sequence[Case]]] = {
 class SentCase(NamedTuple):
     name: str
     outcome: str
+    took_s: float
     ended_s: float
 
 
@@ -84,15 +85,16 @@ def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float)
     for case in itertools.cycle(WAYS[way]):
         if len(sent) >= len(WAYS[way]) and time.monotonic() > end:
             break
-        deadline_s = time.monotonic() + target.timeout_s
+        begun_s = time.monotonic()
         try:
             outcome = case.send(target, case.size)
         except TimeoutError:
             outcome = NO_ANSWER
+        ended_s = time.monotonic()
         # gRPC has one status for the caller's timeout and for a node's answer that a write took too long.
-        if outcome == grpc.StatusCode.DEADLINE_EXCEEDED.name and time.monotonic() >= deadline_s:
+        if outcome == grpc.StatusCode.DEADLINE_EXCEEDED.name and ended_s - begun_s >= target.timeout_s:
             outcome = NO_ANSWER
-        sent.append(SentCase(case.name, outcome, time.monotonic()))
+        sent.append(SentCase(case.name, outcome, ended_s - begun_s, ended_s))
     return sent
 
 
@@ -122,6 +124,8 @@ def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
     for way, each in cases.items():
         at_peak = next((case.name for case in each if case.ended_s >= peak_s), "nothing")
         print(f"{way}: {dict(Counter(case.outcome for case in each))}; at the peak of memory: {at_peak}")
+        slowest = max(each, key=lambda case: case.took_s)
+        print(f"    slowest: {slowest.name}, {slowest.took_s:.0f} s")
     elections = max(node.status(timeout_s=READY_TIMEOUT_S).term for node in cluster) - term
     took_ms = [1_000 * took_s for took_s in sensor.took_s]
     print(
