@@ -6,7 +6,7 @@ A write is acknowledged once it is on the disks of a majority.
 import os
 import sys
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 # The commands are built on clients/python. The wheel has a private copy of it, so that it shares no file with the
 # package raftberry-client, and works beside any version of that. The executable has neither folder, and needs none.

@@ -1,9 +1,9 @@
 # Finds and sets up earlier releases. A check sources this in the root of the repository.
 
-# The releases without a tag: 0.9.0, 0.8.0, 0.7.0, 0.6.0, 0.5.0, 0.4.0, 0.3.0, 0.2.0, and two of 0.1.0.
+# The releases without a tag: 0.10.0, 0.9.0, 0.8.0, 0.7.0, 0.6.0, 0.5.0, 0.4.0, 0.3.0, 0.2.0, and two of 0.1.0.
 untagged=(
-  2ad77cd0803d ae32dc04f7e3 b0a9ced17f43 5270f800d42d 51028cbba7bf 71988915cdba 9efb865115e7 3fe48d64ec62
-  eee7bdab3be4 364952fac84a
+  6cce163314ca 2ad77cd0803d ae32dc04f7e3 b0a9ced17f43 5270f800d42d 51028cbba7bf 71988915cdba 9efb865115e7
+  3fe48d64ec62 eee7bdab3be4 364952fac84a
 )
 
 # Prints the commit of each release that git has.

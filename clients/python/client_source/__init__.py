@@ -13,4 +13,4 @@ A `Watchdog` ends the wait at a node that hangs, and `ProcessHooks` closes each 
 package raftberry_grpc extends these parts for gRPC.
 """
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
