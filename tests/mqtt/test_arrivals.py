@@ -13,6 +13,8 @@ FAULTS = {
     "cellar": b'{"temperature":21,5}',
     "attic/temperature": b"nan",
     "hall": b'{"temperature":nan,"humidity":51}',
+    "lab/RESULT": b'{"Command":"Unknown"}',
+    "stat/pump/RESULT": b'{"Command":',
     "probe": b'{"id":7,"temperature":nan}',
     "tele/porch/SENSOR": b'{"Time":"2026-01-01T00:00:00","AM2301":{"Temperature":null}}',
 }
@@ -32,6 +34,9 @@ OF_WORKING_DEVICES = {
     "tele/plug/INFO1": b'{"Info1":{"Module":"Sonoff Basic","Version":"14.1.0"}}',
     "cmnd/plug/POWER": b"",
     "stat/plug/RESULT": b'{"POWER":"ON"}',
+    "stat/lamp/RESULT": b'{"Command":"Unknown"}',
+    "fan/stat/RESULT": b'{"Delay":"5s"}',
+    "stat/lamp/UPGRADE": b'{"Upgrade":"Successful. Restarting"}',
     "garage/status": b"online",
     "garage/debug": b"[D][sensor:094]: Sending state 21.5",
     "homeassistant/status": b"online",

@@ -44,6 +44,12 @@ _CONVENTIONS: Final = tuple(
 """Topics that hold no readings. The group is the level that says so. The first match counts."""
 
 _LOG_LEVELS: Final = frozenset(("debug", "log", "logging"))
+_REPLY: Final = re.compile(r"(?:\A|/)stat/(?:[^/]+/)?(?:RESULT|STATUS\d*|UPGRADE)\Z")
+
+
+def is_reply(topic: str) -> bool:
+    """Return whether a topic carries Tasmota's replies to commands, many of which hold only text."""
+    return _REPLY.search(topic) is not None
 
 
 def is_log(topic: str) -> bool:
