@@ -65,6 +65,16 @@ def test_a_stored_heartbeat_asks_for_no_more_delay_than_ntfy_gives(home: Cluster
     assert [message.delay_s for _, message in home.receiver.taken] == [3 * 86_400]
 
 
+async def test_the_warning_does_not_replace_the_test_message_which_would_silence_it():
+    async with memory_node() as node:
+        await node.try_heartbeat(DARK)
+        await node.commit(set_alarm_target(DARK), deadline_ns=None)
+        await node.wait()
+        test, warning = node.outbox.messages
+        assert warning.delay_s
+        assert test.sequence not in ("", warning.sequence)
+
+
 async def test_a_cluster_with_a_new_id_replaces_the_warning_of_its_predecessor():
     async with memory_node() as node:
         await node.commit(set_alarm_target(DARK), deadline_ns=None)
