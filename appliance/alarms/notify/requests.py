@@ -90,7 +90,7 @@ def _ntfy(message: Message) -> Body:
     headers = {
         "Title": header_text(title_of(message)),
         "Priority": str(alert_priority if alerts else min(alert_priority, 3)),
-        "Tags": "rotating_light" if alerts else "white_check_mark",
+        "Tags": "rotating_light" if alerts else _calm_tag(message),
     }
     if name := message_id(message):
         headers["X-Sequence-ID"] = name
@@ -99,6 +99,12 @@ def _ntfy(message: Message) -> Body:
     if message.delay_s:
         headers["X-Delay"] = f"{message.delay_s}s"
     return Body(text.encode(), "text/plain; charset=utf-8", headers)
+
+
+def _calm_tag(message: Message) -> str:
+    """Return ntfy's emoji for a message that does not alert. The check mark would be read as a recovery."""
+    is_owners_doing = any(event.withdrawal or event.deleted for event in message.events)
+    return "pencil2" if is_owners_doing else "white_check_mark"
 
 
 def _slack(message: Message) -> Body:
@@ -120,11 +126,13 @@ def _discord(message: Message) -> Body:
 
 def plain_json(message: Message, ringing: bool) -> Body:
     """Return the body of a notification for a generic JSON webhook. ringing: whether an alarm is firing."""
+    is_withdrawn = not ringing and any(event.withdrawal for event in message.events)
     return json_body(
         {
             "id": message_id(message),
             "title": title_of(message),
             "ringing": ringing,
+            **({"withdrawn": True} if is_withdrawn else {}),
             "text": text_of(message),
             "alarms": [event_fields(event) for event in message.events],
             **({"cluster": message.cluster} if message.cluster else {}),
@@ -142,6 +150,8 @@ def event_fields(event: command_pb2.AlarmEvent) -> dict[str, object]:
         "metric": event.metric,
         "state": "ringing" if event.ringing else "over",
     }
+    if event.withdrawal:
+        fields["withdrawn"] = True
     if event.reminder:
         fields["reminder"] = True
     if event.escalation:

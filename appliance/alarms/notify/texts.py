@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable
+from typing import Final
 
 from appliance.alarms.interfaces import LINES_MAX, Message
 from appliance.state.alarms.node_problems import NODES_ALARM
 from appliance.state.alarms.texts import LATE_FROM_NS, sentence
 from appliance.util.terminal_text import without_direction_controls
 from appliance.util.units import duration_text
+
+_CHANGED: Final = "the alarm was changed and is evaluated again. Its cause may still be there"
+_DELETED_OR_CHANGED: Final = "the alarm was deleted, or changed and is evaluated again"
+"""Only brokers hear of a deletion, and the event does not tell it from a change."""
 
 
 def title_of(message: Message) -> str:
@@ -56,9 +61,10 @@ def cut(text: str, fits: Callable[[str], bool]) -> str:
 def lines_of(message: Message) -> list[str]:
     """Return a line for each event. If there are several alarms, each line begins with the name of its alarm."""
     has_one_alarm = len({event.rule.name for event in message.events}) == 1
+    withdrawn = _DELETED_OR_CHANGED if message.target.kind == "mqtt" else _CHANGED
     lines = (
         ("" if has_one_alarm or event.text else f"{event.rule.name}: ")
-        + sentence(event, message.wordings.get(event.id))
+        + sentence(event, message.wordings.get(event.id), withdrawn=withdrawn)
         + _lateness(age_ns)
         for event, age_ns in zip(message.events, message.ages_ns, strict=True)
     )

@@ -141,10 +141,17 @@ def _bytes_text(number: float) -> str:
     return f"{number / size:.15g} {unit}"
 
 
-def sentence(event: Event, wording: Wording | None = None, *, with_time: bool = True) -> str:
+def sentence(
+    event: Event,
+    wording: Wording | None = None,
+    *,
+    with_time: bool = True,
+    withdrawn: str = WITHDRAWN.lower(),
+) -> str:
     """Return a sentence about the event: `Freezer Temperature is -7.2 °C, above -10 °C for 10 min`.
 
     Without a wording, it has the stored names and the stored unit. with_time: a late event says when it happened.
+    withdrawn: the words for an alarm that has lost its rule.
     """
     if event.text:
         return event.text
@@ -153,7 +160,7 @@ def sentence(event: Event, wording: Wording | None = None, *, with_time: bool = 
     if event.deleted:
         return f"{subject} was deleted: the alarm is over"
     if event.withdrawal:
-        return f"{subject}: {WITHDRAWN.lower()}"
+        return f"{subject}: {withdrawn}"
     if event.rule.condition == Rule.SILENT:
         return f"{subject} {_silence(event)}"
     when = _when(event) if with_time and _is_late(event) else ""

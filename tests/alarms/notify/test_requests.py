@@ -73,6 +73,33 @@ def test_ntfy_takes_text_and_headers() -> None:
     assert body_of(message("ntfy", "freezer", ringing=False)).headers["Priority"] == "3"
 
 
+def changed(kind: str, *sensors: str) -> Message:
+    """Return the ends of alarms, of which an edit has withdrawn the first."""
+    ended = message(kind, *sensors, ringing=False)
+    ended.events[0].withdrawal = True
+    return ended
+
+
+@pytest.mark.parametrize("sensors", [["freezer"], ["freezer", "fridge"]])
+def test_a_changed_alarm_does_not_look_like_a_recovery(sensors) -> None:
+    assert body_of(message("ntfy", *sensors, ringing=False)).headers["Tags"] == "white_check_mark"
+    body = body_of(changed("ntfy", *sensors))
+    assert (body.headers["Priority"], body.headers["Tags"]) == ("3", "pencil2")
+    assert body.content.startswith(b"freezer temperature: the alarm was changed and is evaluated again")
+
+
+def test_json_marks_the_withdrawn_alarms_and_keeps_its_fields() -> None:
+    withdrawn = changed("json", "freezer", "fridge")
+    content = json.loads(body_of(withdrawn).content)
+    assert (content["ringing"], content["withdrawn"]) == (False, True)
+    assert [(one["state"], one.get("withdrawn")) for one in content["alarms"]] == [
+        ("over", True),
+        ("over", None),
+    ]
+    withdrawn.events[1].ringing = True
+    assert "withdrawn" not in json.loads(body_of(withdrawn).content)
+
+
 def test_text_for_ntfy_is_short_enough_not_to_become_a_file() -> None:
     body = body_of(message("ntfy", *("ü" * 120 + str(number) for number in range(20))))
     assert 3_000 < len(body.content) <= 4_000
