@@ -45,6 +45,7 @@ from appliance.storage.identity import stored_name
 from appliance.util.addresses import (
     DEFAULT_PORTS,
     SOCKET_NAME,
+    exact_origin,
     is_loopback,
     join_address,
     parse_members,
@@ -338,8 +339,10 @@ def _convert(source: str, section: str, key: str, value: object, *, is_text: boo
     try:
         if is_text and isinstance(value, str) and key == "initial_members":
             value = parse_members(value)
-        if is_text and isinstance(value, str) and key == "topics":
-            value = [topic.strip() for topic in value.split(",") if topic.strip()]
+        if is_text and isinstance(value, str) and key in ("topics", "allow_origins"):
+            value = [item.strip() for item in value.split(",") if item.strip()]
+        if (section, key) == ("web", "allow_origins"):
+            value = [exact_origin(origin) for origin in msgspec.convert(value, list[str])]
         if value and isinstance(value, str) and (section, key) == ("web", "url"):
             value = public_url(value)
         return msgspec.convert(value, fields[key].type, strict=not is_text, dec_hook=_parse_unit)

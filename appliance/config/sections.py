@@ -126,6 +126,9 @@ class WebOptions(Section, frozen=True):
     url: str = ""
     """The dashboard's public address, for links. With it, the web port always asks for a login or a token."""
 
+    allow_origins: tuple[str, ...] = ()
+    """The origins, as browsers send them, whose pages may read readings with a token."""
+
     certificate_file: str = ""
     """The owner's certificate with its chain, for the hosts that the cluster's own certificate does not name."""
 

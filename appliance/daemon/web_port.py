@@ -97,6 +97,7 @@ async def open_web(
         tls=tls.context_for if tls else None,
         is_tls_optional=bool(tls and tls.is_optional),
         public_url=config.web.url,
+        allowed_origins=config.web.allow_origins,
         is_insecure=config.security.insecure,
     ):
         try:

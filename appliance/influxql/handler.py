@@ -32,9 +32,10 @@ from appliance.influxql.lexer import StatementError, UnfitStatement
 from appliance.influxql.parser import parse_query
 from appliance.influxql.select import answer
 from appliance.influxql.statements import CreateDatabase, ShowDatabases, Statement
+from appliance.node.access.access import Caller
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
 from appliance.node.http_barrier import read_barrier
-from appliance.node.interfaces import Authorizer, IsVisible
+from appliance.node.interfaces import IsVisible
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import yielding
 
@@ -68,16 +69,14 @@ class Queries:
     def __init__(
         self,
         node: AnyNode,
-        access: Authorizer,
-        authorization_of: Callable[[Request], str | None],
+        caller_of: Callable[[Request], Caller],
         headers: Mapping[str, str],
         *,
         wall_ns: Callable[[], int],
     ) -> None:
-        """Create the endpoint. `authorization_of` finds a request's token. `headers` are added to every answer."""
+        """Create the endpoint. `caller_of` authenticates a request. `headers` are added to every answer."""
         self._node = node
-        self._access = access
-        self._authorization_of = authorization_of
+        self._caller_of = caller_of
         self._headers = headers
         self._wall_ns = wall_ns
         self._slots = InfluxqlSlots()
@@ -172,7 +171,7 @@ class Queries:
                 return await answer(
                     self._node, self._scope_if_any(request), budget, statements, fields, now_ns, buffer
                 )
-        is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
+        is_visible = self._caller_of(request).check_read("*", "*")
         await read_barrier(self._node, request.headers, fields)
 
         async def compute(own: Budget, into: AnswerBuffer) -> None:
@@ -195,7 +194,7 @@ class Queries:
         """Return what a request that needs no token may read. That only matters for the names of separate databases."""
         with suppress(NotApplied):
             if self._node.state.settings.separated:
-                return self._access.authorize(self._authorization_of(request)).check_read("*", "*")
+                return self._caller_of(request).check_read("*", "*")
         return lambda _sensor, _metric: False
 
     def _refusal(self, status: int, error: str) -> Response:

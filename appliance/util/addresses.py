@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
@@ -85,6 +86,18 @@ def public_url(text: str) -> str:
     url = urlsplit(text)
     host = url.netloc.rpartition(":")[0] if url.port == SCHEME_PORTS[url.scheme] else url.netloc
     return f"{url.scheme}://{host.lower()}{url.path.rstrip('/')}/"
+
+
+def exact_origin(text: str) -> str:
+    """Return an origin as browsers send it: in lower case, and without a default port. Raises ValueError."""
+    with suppress(ValueError):
+        url = public_url(text)
+        if urlsplit(url).path == "/":
+            return url.removesuffix("/")
+    raise ValueError(
+        f"{text[:URL_CHARACTERS_MAX]!r} is no origin: name each one exactly, like https://hmi.example or "
+        "http://localhost:5173, without * and without a path"
+    )
 
 
 def direct_host(url: str, port: int) -> str:

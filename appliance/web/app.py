@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -26,7 +26,7 @@ from appliance.ingest.http.tokens import HttpAccess, authorization_of
 from appliance.ingest.influx.handler import WriteEndpoints
 from appliance.ingest.influx.responses import HEADERS
 from appliance.ingest.influx.routes import make_routes, plain_endpoints
-from appliance.node.access.access import Access
+from appliance.node.access.access import Access, Caller
 from appliance.node.access.logins import Logins
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode, StandbyNode
@@ -34,6 +34,7 @@ from appliance.node.status.observing import Observing
 from appliance.web.logins.routes import delete_session, get_session, post_session
 from appliance.web.logins.sessions import Sessions
 from appliance.web.process_info import ProcessInfo
+from appliance.web.server.cross_origin import ListedOrigins, page_caller
 from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
@@ -110,6 +111,7 @@ def make_web_server(
     tls: Callable[[str], ssl.SSLContext] | None = None,
     is_tls_optional: bool = False,
     public_url: str = "",
+    allowed_origins: Sequence[str] = (),
     is_insecure: bool = False,
 ) -> WebServer:
     """Return the server of the web port with all its routes.
@@ -120,9 +122,12 @@ def make_web_server(
         # Through a proxy, everybody comes from loopback.
         access = access.requiring_tokens()
     writing = WriteEndpoints(node, access, process_info.ingest)
-    queries = Queries(
-        node, HttpAccess(access, "read"), authorization_of, HEADERS, wall_ns=node.cluster_clock.wall_ns
-    )
+    reading = HttpAccess(access, "read")
+
+    def query_caller(request: Request) -> Caller:
+        return page_caller(request) or reading.authorize(authorization_of(request))
+
+    queries = Queries(node, query_caller, HEADERS, wall_ns=node.cluster_clock.wall_ns)
     request_counts = process_info.ingest.tallies.requests
     influx_routes = make_routes(writing, request_counts, queries.respond)
     app = Starlette(
@@ -168,7 +173,13 @@ def make_web_server(
         return any(pattern.match(path) for pattern in influx_paths) or sessions.allows(request)
 
     is_any_host_allowed = is_insecure or access.is_required
-    gate = Gate(app, allows=allows, public_url=public_url, is_any_host_allowed=is_any_host_allowed)
+    gate = Gate(
+        app,
+        allows=allows,
+        public_url=public_url,
+        origins=ListedOrigins(allowed_origins, access),
+        is_any_host_allowed=is_any_host_allowed,
+    )
     posts = PlainPosts(plain_endpoints(writing, request_counts), is_any_host_allowed=is_any_host_allowed)
     return WebServer(
         TokenUseRecorder(gate, node.usage, sessions),

@@ -24,6 +24,7 @@ IN_WORDS = {
     "cluster.initial_members": "this node alone",
     "cluster.secret_file": "none",
     "web.url": "empty",
+    "web.allow_origins": "none",
     "web.certificate_file": "empty",
     "web.key_file": "empty",
 }

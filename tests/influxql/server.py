@@ -37,7 +37,9 @@ class Server:
     def __init__(self, node: MemoryNode, *, is_token_required: bool = False) -> None:
         self.node = node
         access = Access(lambda: node.state.access, node.clock, is_token_required=is_token_required)
-        self.queries = Queries(node, access, authorization_of, {}, wall_ns=lambda: NOW_NS)
+        self.queries = Queries(
+            node, lambda request: access.authorize(authorization_of(request)), {}, wall_ns=lambda: NOW_NS
+        )
         app: Any = Starlette(routes=[Route("/query", self.queries.respond)])
         self._http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi")
 

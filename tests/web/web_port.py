@@ -28,7 +28,13 @@ MS = 1_000_000
 
 
 def web_server(
-    node: AnyNode, *, needs_token: bool = False, services: Any = None, public_url: str = "", **process: Any
+    node: AnyNode,
+    *,
+    needs_token: bool = False,
+    services: Any = None,
+    public_url: str = "",
+    origins: Iterable[str] = (),
+    **process: Any,
 ) -> WebServer:
     """Return the server, not yet started. `process` are fields of ProcessInfo."""
     info = ProcessInfo(Path(__file__).parent, **process)
@@ -36,7 +42,14 @@ def web_server(
     access = Access(lambda: node.state.access, clock, is_token_required=needs_token)
     observing = Observing(node.name, lambda: describe(node.status(), info), EventLog(clock.wall_ns), clock)
     return make_web_server(
-        "127.0.0.1:0", node, info, access, observing, services or {}, public_url=public_url
+        "127.0.0.1:0",
+        node,
+        info,
+        access,
+        observing,
+        services or {},
+        public_url=public_url,
+        allowed_origins=tuple(origins),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Literal, Protocol
 
 from appliance.errors import PermissionDenied, Unauthenticated
@@ -62,7 +62,12 @@ def authorization_of(request: RequestHead) -> str | None:
 
     Cookies are ignored.
     """
-    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+    return header_authorization(request.headers, default=lambda: request.query_params.get("p", ""))
+
+
+def header_authorization(headers: Mapping[str, str], default: Callable[[], str] = str) -> str | None:
+    """Return the token of the Authorization header as `Bearer TOKEN`, or None. `default` stands in for that header."""
+    scheme, _, credentials = headers.get("authorization", "").partition(" ")
     credentials = credentials.strip()
     match scheme.lower():
         case "bearer":
@@ -73,7 +78,7 @@ def authorization_of(request: RequestHead) -> str | None:
         case "basic":
             token = _password(credentials)
         case _:
-            token = request.query_params.get("p", "")
+            token = default()
     return f"Bearer {token}" if token else None
 
 

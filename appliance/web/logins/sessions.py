@@ -27,6 +27,7 @@ from appliance.node.access.access import Access, Caller, Everyone
 from appliance.node.access.logins import VIEWER, Logins, Muter, label_of
 from appliance.node.access.tokens import hash_token
 from appliance.web.logins.cookies import cookie_of
+from appliance.web.server.cross_origin import page_caller
 from appliance.web.server.origins import require_own_origin
 from raftberry.internal.v1.login_pb2 import LoginRecord
 
@@ -88,7 +89,9 @@ class Sessions:
     def login(self, request: Request) -> LoginRecord | None:
         """Return the login of the browser, or None if it has none that is valid."""
         cookie = cookie_of(request, login_cookie(request))
-        return self.logins.use(cookie, page_key_of(request)) if cookie and not _bearer(request) else None
+        if not cookie or _bearer(request) or page_caller(request):
+            return None
+        return self.logins.use(cookie, page_key_of(request))
 
     def is_owner(self, request: Request) -> bool:
         """Return whether the request has an owner's login, and that login's page key."""
@@ -129,6 +132,8 @@ class Sessions:
 
         Raises Unauthenticated or RateLimited.
         """
+        if caller := page_caller(request):
+            return caller
         if login := self.login(request):
             return Everyone(label_of(login)) if self.is_owner(request) else VIEWER
         token = self.token(request)

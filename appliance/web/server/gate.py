@@ -27,6 +27,7 @@ from appliance.errors import (
 from appliance.ingest.influx.routes import refusal as influx_refusal
 from appliance.node.budget import OverBudget
 from appliance.web.logins.sessions import TOKEN_NEEDED
+from appliance.web.server.cross_origin import ListedOrigins
 from appliance.web.server.origins import is_own_host, is_proxied, origin_of, undo_proxy
 from appliance.web.server.responses import JsonResponse
 
@@ -73,6 +74,7 @@ class Gate:
         *,
         allows: Callable[[Request], bool] = lambda _: True,
         public_url: str = "",
+        origins: ListedOrigins | None = None,
         is_any_host_allowed: bool,
     ) -> None:
         """Wrap `app`. `allows` returns whether a request has the token that its path needs.
@@ -81,6 +83,7 @@ class Gate:
         """
         self._app = app
         self._allows = allows
+        self._origins = origins
         self._public = urlsplit(public_url) if public_url else None
         self._is_any_host_allowed = is_any_host_allowed
 
@@ -89,19 +92,20 @@ class Gate:
             return
         if self._public:
             undo_proxy(scope, self._public)
+        # Starlette gives an error handler the application only through its request.
+        request = Request(scope)
+        cors_headers = self._origins.headers_for(request) if self._origins else []
         has_begun = False
 
         async def send_guarded(message: Message) -> None:
             nonlocal has_begun
             if message["type"] == "http.response.start":
                 has_begun = True
-                message["headers"] = [*message["headers"], *SECURITY_HEADERS.items()]
+                message["headers"] = [*message["headers"], *SECURITY_HEADERS.items(), *cors_headers]
             await send(message)
 
-        # Starlette gives an error handler the application only through its request.
-        request = Request(scope)
         try:
-            response = self._refusal(request)
+            response = self._own_answer(request, is_listed=bool(cors_headers))
             await (response or self._app)(scope, receive, send_guarded)
         except ClientDisconnect:
             # The client disconnected before its request was complete. No answer is needed, and nothing is
@@ -112,15 +116,18 @@ class Gate:
             if not has_begun:
                 await error_response(error)(scope, receive, send_guarded)
 
-    def _refusal(self, request: Request) -> Response | None:
+    def _own_answer(self, request: Request, *, is_listed: bool) -> Response | None:
+        """Return a refusal or the answer to a preflight, or None if the request may go on to its route."""
         # Not `request.url.path`: Starlette builds that URL from the header Host, which the client chooses.
         path = request.scope["path"]
-        if objection := self._objection(request, path):
+        if objection := self._objection(request, path, is_listed=is_listed):
             status, message = objection
             return influx_refusal(path, status, message) or PlainTextResponse(f"{message}\n", status)
+        if self._origins and is_listed:
+            return self._origins.admit(request)
         return None if self._allows(request) else error_response(Unauthenticated(TOKEN_NEEDED))
 
-    def _objection(self, request: Request, path: str) -> tuple[int, str] | None:
+    def _objection(self, request: Request, path: str, *, is_listed: bool) -> tuple[int, str] | None:
         """Return (HTTP status, message) for too long a URL, a foreign Host or Origin, or a proxy. Otherwise None."""
         if len(request.scope.get("raw_path", b"")) + len(request.scope["query_string"]) > URL_BYTES_MAX:
             return 414, long_url_message(request.method, path)
@@ -141,7 +148,7 @@ class Gate:
                 "address, so that visitors must log in"
             )
         # Browsers name the origin of a request that changes something.
-        if request.method in ("GET", "HEAD") or "origin" not in request.headers:
+        if is_listed or request.method in ("GET", "HEAD") or "origin" not in request.headers:
             return None
         origin = origin_of(request.headers["origin"])
         if origin is None:

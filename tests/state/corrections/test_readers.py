@@ -222,7 +222,9 @@ async def check_pages(api: Api, model: Model) -> None:
 
 async def check_influxql(api: Api, model: Model) -> None:
     access = Access(lambda: api.node.state.access, api.node.clock, is_token_required=False)
-    queries = Queries(api.node, access, authorization_of, {}, wall_ns=api.node.wall_ns)
+    queries = Queries(
+        api.node, lambda request: access.authorize(authorization_of(request)), {}, wall_ns=api.node.wall_ns
+    )
     app: Any = Starlette(routes=[Route("/query", queries.respond)])
     async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi") as http:
 
