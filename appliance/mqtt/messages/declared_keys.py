@@ -12,6 +12,7 @@ from appliance.mqtt.messages.payload_times import OwnTime, own_time
 from appliance.names.from_tags import shortened
 from appliance.state.settings.topic_keys import TopicKeys
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
+from appliance.util.url_logins import without_url_logins
 
 
 class DeclaredObject(NamedTuple):
@@ -35,7 +36,7 @@ def declared_object(members: Members, keys: TopicKeys, now_ns: int) -> Steps[Dec
         key = next((key for key in parts if ending.endswith(f".{key}")), None)
         if key is None or not (text := value.strip() if isinstance(value, str) else name_text(value)):
             return False
-        parts[key].append(name_part(key, shortened(text, NAME_CHARACTERS_MAX)))
+        parts[key].append(name_part(key, shortened(without_url_logins(text), NAME_CHARACTERS_MAX)))
         return True
 
     def others(members: Members, prefix: str) -> Steps[Members]:

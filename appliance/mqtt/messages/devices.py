@@ -1,4 +1,4 @@
-"""Keys that say which device sent a message, and other identifiers, which are no readings. Pure functions.
+"""Keys that say which device sent a message. Pure functions.
 
 Invariant: the same topic and payload give the same sensor in every version.
 """
@@ -12,7 +12,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from appliance.mqtt.messages.lenient_json import EXACT_DIGITS_MAX, MEMBERS_MAX, LongInteger, Members
+from appliance.mqtt.messages.key_words import KEY_END_CHARACTERS
+from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, LongInteger, Members
+from appliance.util.url_logins import without_url_logins
 
 NAME_CHARACTERS_MAX: Final = 100
 """The longest model, id or channel. A longer text is no name."""
@@ -42,16 +44,6 @@ _PROBE_ID: Final = re.compile(r"[0-9A-Fa-f]{12,16}")
 """The serial number of a probe on Tasmota's 1-Wire bus."""
 
 _SEPARATORS: Final = re.compile(r"[\W_]+")
-_WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")
-_KEY_END_CHARACTERS: Final = 32
-"""The end of a key that is examined, so that a huge key costs no more than a short one."""
-
-_IDENTIFIER_WORDS: Final = frozenset((
-    "addr", "address", "appeui", "bssid", "chipid", "devaddr", "deveui", "deviceid", "eui", "firmware", "guid",
-    "hwid", "iccid", "id", "idx", "imei", "imsi", "mac", "serial", "serialno", "serialnr", "serialnumber", "sn",
-    "ssid", "tid", "uid", "uuid", "version",
-))  # fmt: skip
-"""The last word of a key, or its last two words joined, if its value names something."""
 
 
 class Device(Struct, frozen=True):
@@ -133,7 +125,7 @@ def relayed_device(event: object) -> tuple[str, Members] | None:
 
 def sender_of(key: str, value: object) -> str:
     """Return the value as text if its key is one that identifies a device, such as `mac` or `serial`, or else ""."""
-    return name_text(value) if len(key) <= _KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
+    return name_text(value) if len(key) <= KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
 
 
 def claiming_identifier(key: str, value: object) -> str:
@@ -146,7 +138,7 @@ def claiming_identifier(key: str, value: object) -> str:
 
 
 def is_claiming_key(key: str) -> bool:
-    return len(key) <= _KEY_END_CHARACTERS and _is_claiming(key)
+    return len(key) <= KEY_END_CHARACTERS and _is_claiming(key)
 
 
 @lru_cache(maxsize=4_096)
@@ -163,14 +155,6 @@ def mesh_node(content: Mapping[str, object]) -> str:
 def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:
     is_likely = topic.startswith("domoticz/") or any(key in content for key in _DOMOTICZ_KEYS)
     return is_likely and bool(name_text(content.get("idx")))
-
-
-def is_identifier(key: str, value: object) -> bool:
-    """Return whether a value is an identifier rather than a measurement, by its key's last words or its many digits."""
-    if isinstance(value, str) and len(value) > EXACT_DIGITS_MAX and value.isdigit():
-        return True
-    words = _WORD.findall(key[-_KEY_END_CHARACTERS:])
-    return any("".join(words[-count:]).lower() in _IDENTIFIER_WORDS for count in (1, 2))
 
 
 def _is_named(topic: str, parts: Mapping[str, str]) -> bool:
@@ -201,4 +185,5 @@ def name_text(value: object) -> str:
         value = value.digits
     elif isinstance(value, float):
         value = f"{value:.0f}" if value.is_integer() else str(value)
-    return value.strip() if isinstance(value, str) and len(value) <= NAME_CHARACTERS_MAX else ""
+    is_name = isinstance(value, str) and len(value) <= NAME_CHARACTERS_MAX
+    return without_url_logins(str(value).strip()) if is_name else ""

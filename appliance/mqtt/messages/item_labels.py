@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.devices import NAME_CHARACTERS_MAX, name_text
+from appliance.mqtt.messages.key_words import is_secret_key
 from appliance.mqtt.messages.leaves import (
     VALUE_KEYS,
     Leaf,
@@ -27,6 +28,7 @@ from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, Members
 from appliance.mqtt.messages.payload_times import ITEM_TIME_KEYS
 from appliance.mqtt.messages.text_rules import is_not_finite
 from appliance.names.from_tags import shortened
+from appliance.util.url_logins import without_url_logins
 
 LABELS_MAX: Final = 256
 
@@ -127,7 +129,7 @@ def tags_of(content: dict[str, object]) -> list[tuple[str, str]] | None:
     if not isinstance(tags, tuple) or len(tags) > MEMBERS_MAX:
         return None
     texts = ((key, value if isinstance(value, str) else name_text(value)) for key, value in tags)
-    return [(key, text) for key, text in texts if text]
+    return [(key, without_url_logins(text)) for key, text in texts if text and not is_secret_key(key)]
 
 
 def unit_of(content: dict[str, object]) -> str:
@@ -144,7 +146,7 @@ def _numbers_and_texts(members: Members) -> tuple[int, dict[str, str]]:
         if leaf_number(leaf) is not None:
             count += key not in _DESCRIBING_KEYS or key in _READING_KEYS
         elif isinstance(leaf.value, str) and key not in _DESCRIBING_KEYS and not _VALUE_PATH.search(path):
-            text = name_text(leaf.value)
+            text = "" if is_secret_key(leaf.key) else name_text(leaf.value)
             if text and not (_TIME_OR_UUID.search(text) or DATA_TYPE.fullmatch(text) or is_not_finite(text)):
                 texts[path] = text
     return count, dict(sorted(texts.items()))

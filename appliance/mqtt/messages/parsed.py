@@ -8,12 +8,15 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, field
 
-from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX
+from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA
 from appliance.ingest.readings import Series
 from appliance.state.descriptions.claims import Claim
 
 EXAMPLES_MAX: Final = 200
 """The most omissions of one message that are kept as examples. The others are only counted."""
+
+SECRET_KEYS_MAX: Final = 3
+"""More keys would not fit a line of `raftberry arrivals`."""
 
 
 class MessageRefused(ValueError):
@@ -32,7 +35,7 @@ class NameSource(Enum):
 
 
 class WantedText(str):
-    """A text that is stored although nobody has named its topic: a short payload, or the name of a position's item."""
+    """A text that is stored although nobody has named its topic: a bare state, or the name of a position's item."""
 
     __slots__ = ()
 
@@ -80,6 +83,14 @@ class ParsedMessage(Struct):
 
     not_finite: list[Series] = field(default_factory=list)
     """The first EXAMPLES_MAX series whose value is no finite number, as from a probe that has failed."""
+
+    secret_keys: list[str] = field(default_factory=list)
+    """The first SECRET_KEYS_MAX keys whose values are left out as secrets."""
+
+    def leave_out_secret(self, path: str, key: str) -> None:
+        self.leave_out(METADATA, path, "…", "a secret is not stored")
+        if len(self.secret_keys) < SECRET_KEYS_MAX and _example(key) not in self.secret_keys:
+            self.secret_keys.append(_example(key))
 
     def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
         self.counts[reason] += count

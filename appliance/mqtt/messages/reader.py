@@ -26,13 +26,13 @@ from appliance.mqtt.messages.devices import (
     device_of,
     is_domoticz,
     is_gateway,
-    is_identifier,
     mesh_node,
     relayed_device,
     sender_of,
     shelly_events,
 )
 from appliance.mqtt.messages.item_labels import TAGS, KnownLabels
+from appliance.mqtt.messages.key_words import is_identifier
 from appliance.mqtt.messages.large_messages import (
     SMALL_VALUES_MAX,
     TOO_MANY_VALUES,
@@ -60,12 +60,14 @@ from appliance.mqtt.messages.parsed import (
     WantedText,
 )
 from appliance.mqtt.messages.payload_times import TIME_KEYS, is_plausible, own_time, unit_ns
+from appliance.mqtt.messages.secret_values import is_secret, naming_key, naming_level
 from appliance.mqtt.messages.text_rules import (
     TOO_LONG,
     is_binary,
     is_not_finite,
     is_ordinary_key,
     is_time,
+    looks_like_reading,
     names_something,
     why_unfit,
 )
@@ -174,7 +176,7 @@ class MessageReader:
         self._is_discovered = is_discovered
         self.items = ListItems(now_ns, self._has_any, is_discovered, holds_other_text, keys, labels)
         self._is_object = False
-        self._is_bare = False
+        self._is_state = False
         self._has_relayed = False
         self._listed_senders: list[tuple[str, str]] = []
         self._claiming: list[Leaf] = []
@@ -281,7 +283,8 @@ class MessageReader:
         sensor, metric = _split(self._topic)
         is_short = len(self._payload) <= BARE_BYTES_MAX
         # A text that has given the reading of a line is not lost.
-        self._is_bare = is_short and isinstance(content, str) and not self.found.values
+        is_text = isinstance(content, str) and not self.found.values
+        self._is_state = is_short and is_text and looks_like_reading(str(content))
         leaves = yield from self._numbers(sensor_name(sensor), metric, content)
         yield from self._take(leaves, time_ns)
 
@@ -387,6 +390,8 @@ class MessageReader:
             if leaf.value is None or (unwanted and leaf.path in unwanted):
                 self._has_null |= leaf.value is None
                 continue
+            if self._omits_secret(leaf.path, leaf.value, is_single=leaf is root or leaf.path == VALUE):
+                continue
             leaf.is_ordinary = is_ordinary_key(leaf.key)
             if not leaf.is_ordinary and not self._keys:
                 self._note_sender(leaf)
@@ -422,6 +427,17 @@ class MessageReader:
         if count := len(further_rows) - len(rows):
             self.found.counts[left_out.REFUSED] += count
         return kept + tags + rows
+
+    def _omits_secret(self, path: str, value: object, *, is_single: bool) -> bool:
+        """Return whether a value is a secret that nobody has asked for, and count it as left out if so.
+
+        is_single: the topic says what the value is, so a filter can ask for it by spelling out that level.
+        """
+        level, key = naming_level(self._topic) if is_single else (None, naming_key(path))
+        if not is_secret(key, value) or (level is not None and self._filters.names_level(self._topic, level)):
+            return False
+        self.found.leave_out_secret(path, key)
+        return True
 
     def _items_of(self, root: Leaf, parent: Leaf) -> Iterator[Leaf | None]:
         """Yield the items of a list. If that is the whole message, its rows get the series of a single object."""
@@ -520,7 +536,7 @@ class MessageReader:
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
                 self._unwanted_text_count += 1
             else:
-                text = WantedText(leaf.value) if self._is_bare else str(leaf.value)
+                text = WantedText(leaf.value) if self._is_state else str(leaf.value)
                 self._keep(texts, leaf, Value(series, text, leaf.time_ns or time_ns))
                 paths.add(leaf.path)
             yield
@@ -630,7 +646,10 @@ class MessageReader:
         is_extra = is_text & (is_text.cumsum() > TEXTS_MAX)
         for series, time_ns, value in readings.select(~is_extra).rows():
             content = value.decode() if isinstance(value, bytes) else value
-            if self._is_wanted(series, content, self._other_content, is_text=isinstance(content, str)):
+            is_omitted = self._omits_secret(series[1], content, is_single=False)
+            if not is_omitted and self._is_wanted(
+                series, content, self._other_content, is_text=isinstance(content, str)
+            ):
                 own_ns = time_ns if is_plausible(time_ns, self._now_ns) else None
                 if own_ns is None and time_ns > self._now_ns and not self.found.values:
                     self.found.ahead_ns = time_ns
@@ -646,7 +665,7 @@ class MessageReader:
             line = unreadable.decode(errors="replace")
             remark = f"a line is not stored: {reason}"
             self.found.leave_out(left_out.UNREADABLE, "", line, remark, reader.unreadable_count)
-        if len(readings) == 1 and may_be_sentence:
+        if len(readings) == 1 and may_be_sentence and not self.found.secret_keys:
             yield from self._read_plain(text)
 
     def _may_be_sentence(self, line: str) -> bool:

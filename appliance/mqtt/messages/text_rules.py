@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from functools import lru_cache
 from typing import Final
 
 from appliance.limits import TEXT_BYTES_MAX
-from appliance.mqtt.messages.devices import is_identifier, sender_of
+from appliance.mqtt.messages.devices import sender_of
+from appliance.mqtt.messages.key_words import is_identifier
 from appliance.mqtt.messages.payload_times import TIME_KEYS
 
 TOO_LONG: Final = f"a text has more than {TEXT_BYTES_MAX} bytes"
@@ -18,8 +20,10 @@ _DATE_AND_TIME: Final = re.compile(
 )
 _NOT_FINITE: Final = re.compile(r"\s*+[+-]?(?:nan|inf|infinity|ovf)\s*+", re.IGNORECASE)
 _NEARLY_A_NUMBER: Final = re.compile(
-    r"\s*+[+-]?\d[\d.]*+(?P<comma>,\d++)?\s*+(?P<unit>[%°µa-zA-Z][a-zA-Z/²³]{0,4}+)?\s*+", re.ASCII
+    r"\s*+[+-]?\d[\d.]*+(?P<comma>,\d[\d.]*+)?\s*+(?P<unit>[^\s\d.,:;_+#-][^\s014-9]{0,4}+)?\s*+"
 )
+"""A unit has no digit but those of `m2` and `m3`, so that few codes pass for one."""
+
 _CACHED_CHARACTERS_MAX: Final = 64
 """The longest key in the cache of `is_ordinary_key`, so that huge keys cannot fill the memory."""
 
@@ -44,6 +48,13 @@ def why_no_number(text: str) -> str:
     if match and match["unit"]:
         return "a number with a unit counts as text. Write it without its unit, such as 21.5"
     return ""
+
+
+def looks_like_reading(text: str) -> bool:
+    """Return whether a text is words, or a number with a decimal comma or a unit. Any other may be a secret."""
+    # Many scripts write their vowels as marks.
+    are_words = all(character in " _-" or unicodedata.category(character)[0] in "LM" for character in text)
+    return are_words or bool(why_no_number(text))
 
 
 def is_not_finite(text: str) -> bool:
