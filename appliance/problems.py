@@ -174,10 +174,12 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "auto_forward_stalled": _private(CRITICAL, Notify(LEADER, "auto-forward is no longer stalled", TELL_AFTER_NS)),
     "auto_forward_refused": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports refused readings")),
     "auto_forward_lost": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports lost readings")),
+    "auto_forward_twin": _private(CRITICAL, Notify(LEADER, "auto-forward no longer leaves out a twin")),
     # A `forward` that runs by hand reports to one node, and its problems also end when it does.
     "forward_stalled": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports a stall there", TELL_AFTER_NS)),
     "forward_refused": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports refusals there")),
     "forward_lost": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports lost readings there")),
+    "forward_twin": _private(CRITICAL, Notify(NODE, "no `raftberry forward` leaves out a twin there", TELL_AFTER_NS)),
     # Clocks and retention
     "clock_not_set": _public(OUTAGE, Notify(LEADER, "its clock is set", TELL_AFTER_NS)),
     "clock_off": _public(WARNING, _IN_LOG),

@@ -23,6 +23,7 @@ from appliance.forward.marks import JOIN_NS, Marks, SeriesKey, Span
 from appliance.forward.source import Source, key_of
 from appliance.forwarding import ForwardStatus
 from appliance.names.roll_ups import rolled_from
+from appliance.names.twins import without_device
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 
 _COUNT: Final = struct.Struct("<Qqq")
@@ -90,7 +91,8 @@ def continue_position(
             *endless.spans(source_key),
             *(Span(start, TIME_MAX, 0) for start in starts),
         ]
-        if key[2] and not has_text:
+        # Such a position knows no twins of devices.
+        if (key[2] and not has_text) or without_device(key[0]) != key[0]:
             spans = stored
         for span in spans:
             first, last = max(span.first, stored[0].first), min(span.last, stored[-1].last)

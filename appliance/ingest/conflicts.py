@@ -23,6 +23,7 @@ from appliance.errors import ConditionFailed, PermissionDenied, SeriesLimitReach
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.readings import FLOAT, INTEGER, STRING, Column, Field, Readings, Series
 from appliance.model import FLOAT_TYPE
+from appliance.names.forwarded_twins import with_tags_before_device
 from appliance.names.origin_sets import unpack
 from appliance.names.roll_ups import rolled_from
 from appliance.names.twins import DEFAULT_WRITER, is_named_site, is_site, twin_of
@@ -69,6 +70,7 @@ class Writer(Struct, frozen=True):
 
         Some names have no room for a site's tag, so a token can single out only their twins.
         """
+        series = self._named_at_centre(state, series)
         try:
             caller.check_write(*series)
         except PermissionDenied as error:
@@ -83,6 +85,24 @@ class Writer(Struct, frozen=True):
                 raise
             return found
         return self._series_for(state, series)
+
+    def _named_at_centre(self, state: StateMachine, series: Series) -> Series:
+        """Put a site's tags before a device's identifier, so that what covers the site's sensor covers its twin.
+
+        A series that exists with the tags last keeps that name, and a roll-up goes with its source.
+        """
+        sensor, metric = series
+        moved = with_tags_before_device(sensor)
+        if moved == sensor or not is_site(self.name):
+            return series
+
+        def exists(name: str) -> bool:
+            metrics = {metric, rolled_from(metric)[0]}
+            return any(
+                state.has_names(one, each) for one in (name, twin_of(name, self.name)) for each in metrics
+            )
+
+        return series if exists(sensor) and not exists(moved) else (moved, metric)
 
     def _series_for(self, state: StateMachine, series: Series) -> Series:
         """Return the series to which this writer's readings for `series` go."""

@@ -13,9 +13,12 @@ from appliance.daemon.background import joined_task
 from appliance.forward.auto import statuses
 from appliance.forward.auto.statuses import FIGURES_AFTER_S, NEWS_AFTER_S, StatusKeeper
 from appliance.forwarding import ForwardStatus
+from appliance.state.forward.listing import add_marks
 from appliance.state.forward.receivers import StoredReceiver, set_receiver, store_progress
 from appliance.times.nanoseconds import HOUR_NS
+from raftberry.v1.forward_marks_pb2 import AddMarksRequest, ForwardPosition
 from tests.memory_node import NOW_NS, MemoryNode, memory_node, until
+from tests.state.fakes import write
 
 CENTRE = StoredReceiver("centre", "https://big.example/")
 STALLED = ForwardStatus(
@@ -170,3 +173,47 @@ async def test_a_refusal_replaces_an_older_error_and_is_named_in_the_problem(nod
     assert "for good (their time is in 1970, as from a clock that is not set)" in text
     keeper.note("centre", ForwardStatus(resent_unix_nano=NOW_NS + 1), NOW_NS)
     assert "auto_forward_refused" not in {one.code for one in node.status().problems or ()}
+
+
+async def begin(node: MemoryNode, position: ForwardPosition, *, has_twins: bool = True) -> None:
+    operation = add_marks(AddMarksRequest(position=position, is_new=True, is_corrected=True))
+    if not has_twins:
+        operation.change_forwarding.add_marks.sensors[:] = [position.sensor]
+    await node.commit(operation)
+
+
+def twin_problems(node: MemoryNode) -> list[str]:
+    return [one.text for one in node.status().problems or () if one.code.endswith("forward_twin")]
+
+
+async def test_a_twin_is_a_problem_until_the_same_database_gets_it(node: MemoryNode) -> None:
+    shop = StoredReceiver("shop", "http://h/write?db=a&p=hush", sensor="ice box", metric="t", position_id=1)
+    await node.commit(set_receiver(replace(shop, tags=("site=7",))))
+    await begin(node, ForwardPosition(id=1, sensor="ice box", metric="t"), has_twins=False)
+    for sensor, metric in (("ice box", "t"), ("ice box@id:2", "rssi"), ("hall@id:2", "t")):
+        await node.commit(write([NOW_NS], [1.0], sensor=sensor, metric=metric))
+    assert not twin_problems(node)
+
+    await node.commit(write([NOW_NS], [1.0], sensor="ice box@id:2", metric="t"))
+    (text,) = twin_problems(node)
+    assert "does not send ice box@id:2" in text
+    assert "on URL --name shop-twins --sensor 'ice box@id:*' --metric t --tag site=7`" in text
+    for position_id, url in ((2, "http://h/write?db=b"), (3, "http://h/write?db=a")):
+        assert twin_problems(node)
+        second = StoredReceiver("second", url, sensor="ice box@id:*", position_id=position_id)
+        await node.commit(set_receiver(second))
+        await begin(node, ForwardPosition(id=position_id, sensor=second.sensor))
+    assert not twin_problems(node)
+
+
+@pytest.mark.parametrize("has_twins", [False, True])
+async def test_a_twin_that_a_command_leaves_out_is_a_problem(node: MemoryNode, has_twins: bool) -> None:
+    await begin(node, ForwardPosition(name="big", sensor="box"), has_twins=has_twins)
+    await begin(node, ForwardPosition(name="twins", sensor="box@id:*"))
+    await node.commit(write([NOW_NS], [1.0], sensor="box@id:2"))
+    with node.forward_reports.reported("big", ForwardStatus()):
+        assert ["--sensor 'box@id:*'" in text for text in twin_problems(node)] == (
+            [] if has_twins else [True]
+        )
+        with node.forward_reports.reported("twins", ForwardStatus()):
+            assert not twin_problems(node)

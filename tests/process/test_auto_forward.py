@@ -98,6 +98,30 @@ def test_its_url_edits_a_named_receiver_and_keeps_its_options(node: Node, receiv
     assert "give --name" in auto_forward(node, "on", receiver.url, status=2)
 
 
+def test_a_second_database_of_a_server_needs_a_name(node: Node, receiver: LineReceiver) -> None:
+    def urls() -> list[str]:
+        return [json.loads(row)["url"] for row in auto_forward(node, "-o", "jsonl").splitlines()]
+
+    archive = receiver.url.replace("db=home", "db=archive")
+    auto_forward(node, "on", receiver.url)
+    name = shown(node)["name"]
+    assert f"give --name {name}" in auto_forward(node, "on", archive, status=2)
+    assert urls() == [receiver.url]
+    auto_forward(node, "on", archive, "--name", "archive")
+    auto_forward(node, "on", archive, "--interval", "2s")
+    assert urls() == [receiver.url, archive]
+    auto_forward(node, "on", f"{archive}2", "--name", name)
+    assert urls() == [f"{archive}2", archive]
+
+
+def test_the_twin_of_a_named_sensor_is_forwarded(node: Node, receiver: LineReceiver) -> None:
+    auto_forward(node, "on", receiver.url, "--sensor", "freezer", "--interval", "1s")
+    for sensor in ("freezer2", "freezer", "freezer@id:2"):
+        write(node, sensor, "t", [1.0])
+    sent = {"t,sensor=freezer", "t,sensor=freezer@id:2"}
+    wait_for("the readings", lambda: {line.split()[0] for line in list(receiver.lines)} == sent)
+
+
 @pytest.mark.parametrize("is_probe_open", [False, True])
 @pytest.mark.parametrize("user", ["", "anna@"])
 def test_an_edit_keeps_the_secret_and_another_url_does_not_get_it(

@@ -60,19 +60,13 @@ class AutoForwardService(Service):
                     node.forward_reports.find(name),
                     request.url,
                     now_ns,
-                    is_raw=self._is_raw(receivers[name]),
+                    is_raw=node.forward_reports.is_raw(receivers[name]),
+                    unsent_twin=node.forward_reports.unsent_twin_text(name),
                 )
                 for name in sorted(receivers)
             ],
             allows_loopback=are_on_one_machine(node.configuration.members),
         )
-
-    def _is_raw(self, receiver: StoredReceiver) -> bool:
-        """Return whether a receiver has `raw`, or a raw position without as_written to explain that."""
-        if receiver.raw is not None or receiver.as_written:
-            return bool(receiver.raw)
-        position = self._node.state.marks.find(receiver.position_id)
-        return position is not None and not position.header.is_corrected
 
     async def _present_statuses(self, context: Context) -> dict[str, ForwardStatus] | None:
         """Return the reports of the leader's forwarding process, or None if the leader does not answer."""
@@ -99,7 +93,7 @@ class AutoForwardService(Service):
         if (
             before
             and before.position_id == receiver.position_id
-            and receiver.raw in (None, self._is_raw(before))
+            and receiver.raw in (None, self._node.forward_reports.is_raw(before))
         ):
             receiver = replace(receiver, raw=before.raw)
         response = auto_forward_pb2.StartAutoForwardResponse(
@@ -274,6 +268,7 @@ def _receiver_message(
     now_ns: int,
     *,
     is_raw: bool,
+    unsent_twin: str,
 ) -> auto_forward_pb2.ForwardReceiver:
     current = present.get(receiver.name) if present else None
     status = current or stored
@@ -294,6 +289,7 @@ def _receiver_message(
         ca=receiver.ca,
         has_database=bool(url) and _database(url) == _database(receiver.url),
         can_keep_secret=_can_keep_secret(receiver, url),
+        unsent_twin=unsent_twin,
         status=status.message() if status else None,
         last_error=failure_text(status) if status else "",
         is_overdue=current is not None and is_overdue(current, now_ns, receiver.interval_nano),

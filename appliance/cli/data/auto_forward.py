@@ -34,7 +34,7 @@ from appliance.rpc.methods import GET_AUTO_FORWARD, START_AUTO_FORWARD, STOP_AUT
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import Instant, format_local_time
 from appliance.util.options import Options, duration_option, option_words
-from appliance.util.shell import shell_command
+from appliance.util.shell import shell_command, shell_word
 from appliance.util.tls_trust import client_context
 from raftberry.internal.v1.forwarding_pb2 import StoredReceiver
 from raftberry.v1 import auto_forward_pb2
@@ -67,6 +67,8 @@ def auto_forward(connection: Connection, output: str) -> None:
         known = _instant(stale.stale_unix_nano)
         age = f", whose last event is of {format_local_time(known, None)}" if known else ""
         note(f"the leader has not told the present state of {stale.name}: this is the last stored one{age}")
+    for text in filter(None, (receiver.unsent_twin for receiver in receivers)):
+        note(text)
     if not receivers:
         note(
             "to have the cluster send its readings to another database, type `sudo raftberry auto-forward on URL`"
@@ -76,6 +78,8 @@ def auto_forward(connection: Connection, output: str) -> None:
 def _row(receiver: auto_forward_pb2.ForwardReceiver) -> Row:
     status = receiver.status
     state = "failing" if status.is_failing else "sending" if status.waiting_count else "up to date"
+    if receiver.unsent_twin and not status.is_failing:
+        state = "twin not sent"
     if receiver.is_overdue and not status.is_failing:
         state = "no answer"
     if status.refused_series_count and not status.is_failing:
@@ -134,6 +138,11 @@ def _read_receiver(connection: Connection, typed: Mapping[str, Any]) -> auto_for
     name = typed["name"] or (names[0] if names and default_name not in names else default_name)
     if len(names) > 1 and name not in (typed["name"], default_name):
         raise click.UsageError(f"{' and '.join(names)} have this URL. Nothing was changed: give --name.")
+    if not typed["name"] and name in receivers and not receivers[name].has_database:
+        raise click.UsageError(
+            f"the cluster forwards to another database of this server, {receivers[name].public_url}. Nothing was "
+            f"changed: to send to both, give a new --name; to replace that one, give --name {shell_word(name)}."
+        )
     return receivers.get(name, auto_forward_pb2.ForwardReceiver(name=name))
 
 
@@ -169,7 +178,8 @@ def on(
 
     Type the command again to change the secret or an option. With the same URL, the secret stays unless you give a new
     one. The options that you leave out stay. So does the position, unless you change the database, --sensor, --metric,
-    --tag or --as-written. A new receiver starts from the position of an equal `raftberry forward`.
+    --tag or --as-written. Another database of the same server needs --name. A new receiver starts from the
+    position of an equal `raftberry forward`.
 
     \b
     Example: sudo raftberry auto-forward on 'https://big.example.org:8086/write?db=home'

@@ -12,17 +12,22 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from msgspec import convert
 
 from appliance.errors import Overloaded
-from appliance.forwarding import ForwardStatus, cause_text, failure_text
+from appliance.forwarding import ForwardStatus, cause_text, database_of, failure_text
 from appliance.limits import FORWARD_REPORTS_MAX
+from appliance.node.status.unsent_twins import UnsentTwins, command_for_twins
 from appliance.replication.parts import NodeParts
 from appliance.replication.status import Problem
+from appliance.state.forward.receivers import StoredReceiver
+from appliance.state.forward.table import id_of_name
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MAX
 from appliance.times.text import format_local_time
 from appliance.util.plural import counted
+from appliance.util.shell import shell_word
 
 STALLED_AFTER_NS: Final = HOUR_NS
 """A mobile link or a receiver that restarts is back sooner, and no reading is lost meanwhile."""
@@ -58,6 +63,8 @@ class ForwardReports:
 
         self._by_hand: dict[object, tuple[str, ForwardStatus]] = {}
         """The name and the status of each open report, the newest last."""
+
+        self._unsent = UnsentTwins()
 
     def in_cluster_time(self, status: ForwardStatus, reporter_now_ns: int) -> ForwardStatus:
         """Return a status with its times moved from the reporter's clock to the cluster's."""
@@ -103,11 +110,52 @@ class ForwardReports:
             )
             yield Problem("auto_forward_refused", _refused_text(who, status, now_ns), subject=name)
             yield Problem("auto_forward_lost", _lost_text(who, status, now_ns), subject=name)
+            yield Problem("auto_forward_twin", self.unsent_twin_text(name), subject=name)
         for name, status in sorted(dict(self._by_hand.values()).items()):
             who = f"the command forward to {name}"
             yield Problem("forward_stalled", _stalled_text(who, status, now_ns, TIME_MAX), subject=name)
             yield Problem("forward_refused", _refused_text(who, status, now_ns), subject=name)
             yield Problem("forward_lost", _lost_text(who, status, now_ns), subject=name)
+            yield Problem("forward_twin", self._unsent_by_hand_text(who, name), subject=name)
+
+    def is_raw(self, receiver: StoredReceiver) -> bool:
+        """Return whether a receiver has `raw`, or a raw position without as_written to explain that."""
+        if receiver.raw is not None or receiver.as_written:
+            return bool(receiver.raw)
+        position = self._node.state.marks.find(receiver.position_id)
+        return position is not None and not position.header.is_corrected
+
+    def unsent_twin_text(self, name: str) -> str:
+        """Describe a twin of a receiver's sensors that its database does not get, if there is one."""
+        receivers = self._node.state.settings.forwarding.receivers
+        receiver = receivers[name]
+        if receiver.sensor.endswith("*"):
+            return ""
+        database = _database_of(receiver)
+        others = [one.position_id for one in receivers.values() if _database_of(one) == database]
+        if not (found := self._unsent.first(self._node.state, receiver.position_id, others)):
+            return ""
+        twin, glob = found
+        command = command_for_twins(receiver, glob, is_raw=self.is_raw(receiver))
+        return (
+            f"auto-forward to {name} does not send {twin}, which is a new or a second device of a sensor that it "
+            f"sends. To send all such twins, type `{command}` with the URL of {name}"
+        )
+
+    def _unsent_by_hand_text(self, who: str, name: str) -> str:
+        others = [id_of_name(other) for other, _ in self._by_hand.values()]
+        if not (found := self._unsent.first(self._node.state, id_of_name(name), sorted(others))):
+            return ""
+        twin, glob = found
+        return (
+            f"{who} does not send {twin}, which is a new or a second device of a sensor that it sends. To send all "
+            f"such twins, run the command a second time with `--sensor {shell_word(glob)}`"
+        )
+
+
+def _database_of(receiver: StoredReceiver) -> tuple[str, str]:
+    parts = urlsplit(receiver.url)
+    return receiver.address, database_of(parts.path, parts.query)
 
 
 def _stalled_text(who: str, status: ForwardStatus, now_ns: int, collects_ns: int) -> str:

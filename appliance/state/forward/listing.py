@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from appliance.errors import NotFound
+from appliance.names.forwarded_twins import device_twins_glob
 from appliance.names.spelling import spellings
 from appliance.state.forward.generation import Generation
 from appliance.state.forward.marks import COUNT, LAST, REF, Column, Marks
@@ -33,14 +34,19 @@ def _id_of(position: ForwardPosition) -> int:
 
 
 def _globs_of(position: ForwardPosition) -> tuple[list[str], list[str]]:
-    return list(spellings(position.sensor or "*")), list(spellings(position.metric or "*"))
+    """Return the globs of a new position. They cover the twins of devices, as alarms, policies and tokens do."""
+    sensors = spellings(position.sensor or "*")
+    return [*sensors, *filter(None, map(device_twins_glob, sensors))], list(spellings(position.metric or "*"))
 
 
 def _find(table: MarkTable, asked: ForwardPosition) -> MarkedPosition:
     position = table.find(_id_of(asked))
-    if position is None or (position.header.sensors[:], position.header.metrics[:]) != _globs_of(asked):
-        raise NotFound("the cluster has no such position of a forwarding")
-    return position
+    sensors, metrics = _globs_of(asked)
+    # A position that was begun without the twins keeps its globs. With others, it would send all history again.
+    known_sensors = sensors, list(spellings(asked.sensor or "*"))
+    if position and position.header.sensors[:] in known_sensors and position.header.metrics[:] == metrics:
+        return position
+    raise NotFound("the cluster has no such position of a forwarding")
 
 
 def add_marks(request: forward_marks_pb2.AddMarksRequest, caller: str = "") -> Operation:

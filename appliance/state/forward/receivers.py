@@ -33,6 +33,7 @@ from appliance.model import Position
 from appliance.names.globs import check_name, check_pattern, matcher
 from appliance.names.roll_ups import is_roll_up
 from appliance.names.sites import REACHES_CHARACTERS_MAX, REACHES_SUFFIX
+from appliance.names.twins import without_device
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.forward.table import MarkTable
 from appliance.state.keys import KeyTable
@@ -97,10 +98,11 @@ class StoredReceiver(Struct, frozen=True):
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
     def gets(self, sensor: str, metric: str) -> bool:
-        """Return whether the readings of a series are all sent to this receiver."""
+        """Return whether a new position of this receiver sends all readings of a series."""
         if is_roll_up(metric) and "@" not in self.metric:
             return False
-        return bool(matcher(self.sensor)(sensor) and matcher(self.metric)(metric))
+        sensors = sensor, without_device(sensor)
+        return any(map(matcher(self.sensor), sensors)) and bool(matcher(self.metric)(metric))
 
 
 class PositionRecord(NamedTuple):

@@ -323,3 +323,30 @@ def test_a_receiver_takes_over_the_marks_of_a_forward_and_they_go_with_its_posit
     begin(node, ForwardPosition(id=8))
     node.commit(delete_receiver("centre"))
     assert node.state.marks.receivers_ids() == {7}
+
+
+def test_a_new_position_marks_the_twins_of_its_sensors_devices():
+    node, freezer = Cluster(), ForwardPosition(name="big", sensor="freezer")
+    node.commit(write([1], [1.0], sensor="freezer@id:old"))
+    begin(node, freezer)
+    for sensor in ("freezer", "freezer@id:new", "freezer2", "freezer2@id:new", "freezer@db:other"):
+        node.commit(write([2], [1.0], sensor=sensor))
+    assert [mark[0] for mark in listed(node, freezer)] == ["freezer", "freezer@id:new", "freezer@id:old"]
+
+
+@pytest.mark.parametrize("size", [195, 196, 200])
+def test_a_position_may_name_a_sensor_that_leaves_no_room_for_a_twin(size):
+    node, long = Cluster(), ForwardPosition(name="big", sensor="x" * size)
+    begin(node, long)
+    node.commit(write([2], [1.0], sensor=long.sensor))
+    assert listed(node, long) == [(long.sensor, 2, 2, 1)]
+
+
+def test_a_position_without_the_twins_keeps_its_marks():
+    node, freezer = Cluster(), ForwardPosition(name="big", sensor="freezer")
+    operation = add_marks(AddMarksRequest(position=freezer, is_new=True))
+    operation.change_forwarding.add_marks.sensors[:] = ["freezer"]
+    node.commit(operation)
+    for sensor in ("freezer", "freezer@id:new"):
+        node.commit(write([2], [1.0], sensor=sensor))
+    assert listed(node, freezer) == [("freezer", 2, 2, 1)]

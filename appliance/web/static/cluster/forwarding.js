@@ -44,12 +44,13 @@ export const troublesOf = (receivers) =>
   });
 
 /** Return the words and the look of a receiver's pill. @param {Proto.ForwardReceiver} receiver */
-function stateOf({ status, is_stale, is_overdue }) {
+function stateOf({ status, is_stale, is_overdue, unsent_twin }) {
   if (is_stale) return ["unknown", "warn"];
   if (!status) return ["starting", "warn"];
   if (status.is_failing) return ["failing", "bad"];
   if (Number(status.refused_series_count)) return ["series refused", "warn"];
   if (is_overdue) return ["no answer", "warn"];
+  if (unsent_twin) return ["twin not sent", "warn"];
   return [Number(status.waiting_count) ? "sending" : "up to date", "good"];
 }
 

@@ -67,9 +67,11 @@ const HEADLINES = {
   auto_forward_stalled: "Auto-forward delivers nothing.",
   auto_forward_refused: "The receiver of auto-forward refuses readings.",
   auto_forward_lost: "The receiver of auto-forward lacks readings, or may lack some.",
+  auto_forward_twin: "Auto-forward leaves out a new device of a sensor.",
   forward_stalled: "A forward command delivers nothing.",
   forward_refused: "The receiver of a forward command refuses readings.",
   forward_lost: "The receiver of a forward command lacks readings, or may lack some.",
+  forward_twin: "A forward command leaves out a new device of a sensor.",
   // Clocks and retention
   clock_not_set: "The clock is not set on NODES.",
   clock_off: "The clock may be wrong on NODES.",
