@@ -18,7 +18,7 @@ from appliance.security.web_certificate import PASSED_CERTIFICATE, read_pair
 
 @click.group()
 def secret() -> None:
-    """Make the secret from which devices form a secured cluster, and tokens for it. No node is needed.
+    """Make the secret from which devices form a secured cluster, its tokens and its certificate. No node is needed.
 
     \b
     Example: raftberry secret create cluster.secret
@@ -52,6 +52,17 @@ def token(file: Path) -> None:
     Example: raftberry secret token cluster.secret > pump.token
     """
     click.echo(format_token(Secret(load_authority(file).fingerprint, secrets.token_bytes(SECRET_BYTES))))
+
+
+@secret.command()
+@click.argument("file", type=click.Path(path_type=Path))
+def ca(file: Path) -> None:
+    """Print the certificate of the CA of the secret in FILE. Programs need it beside their token. It is not a secret.
+
+    \b
+    Example: raftberry secret ca cluster.secret > raftberry-ca.pem
+    """
+    click.echo(load_authority(file).pem.decode("ascii"), nl=False)
 
 
 @click.command()
