@@ -127,6 +127,7 @@ WORKING_COMMANDS = {
     "check-host-backup": "checks each record",
     "restore": "makes a data directory",
     "doctor": "examines the files of LMDB",
+    "bundle-for-node": "is a part of doctor",
     "import": "converts readings as columns",
     "export": "formats readings as columns",
     "mqtt preview": "parses messages as a node does",

@@ -129,6 +129,7 @@ COMMANDS: Final = {
 }
 
 HIDDEN_COMMANDS: Final = {
+    "bundle-for-node": "appliance.cli.machine.doctor:bundle_for_node",
     "check-data": "appliance.cli.machine.check_data:check_data",
     "check-host-backup": "appliance.cli.cluster.backup:check_host_backup",
     "forward-for-node": "appliance.cli.data.auto_forward:forward_for_node",

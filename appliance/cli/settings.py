@@ -74,9 +74,13 @@ def settings(connection: Connection) -> None:
 
     Example: raftberry settings | diff lake.sh -
     """
+    click.echo(settings_script(connection), nl=False)
+
+
+def settings_script(connection: Connection) -> str:
+    """Return the whole script, so that a failure leaves no part that looks whole."""
     alarms = _fetch(connection, methods.LIST_ALARMS)
     broker = _fetch(connection, methods.GET_BROKER)
-    # All is read before anything is printed, so that a failure leaves no script that looks whole.
     lines = [
         "#!/bin/sh",
         "# The settings of a Raftberry cluster. Run this file as root on a node.",
@@ -105,7 +109,7 @@ def settings(connection: Connection) -> None:
         *_commands(_backups(connection)),
         *_comments("These fit only this site.", _of_this_site(connection, broker)),
     ]
-    click.echo("\n".join(lines))
+    return "\n".join([*lines, ""])
 
 
 def _with_secrets(connection: Connection, alarms: alarm_pb2.ListAlarmsResponse) -> Iterator[Line]:

@@ -26,6 +26,7 @@ from functools import partial
 
 from appliance.api.server import UNIX_PREFIX, ClientServer
 from appliance.api.services import join
+from appliance.config.dump import configuration_text
 from appliance.config.load import Config
 from appliance.daemon import preloading  # noqa: F401 - it only imports
 from appliance.daemon.admission import MemberAdmission
@@ -446,6 +447,8 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         parts.source,
         parts.broker,
         partial(own_url, serving),
+        local_socket=config.client.socket,
+        configuration=configuration_text(config),
     )
     observing = make_observing(core, parts.node, parts.links, process_info)
     parts.upcalls.on_observing = observing.on_frame

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from appliance import __version__
 from appliance.api.server import ClientServer
 from appliance.api.services.join import Applicant, JoinService
+from appliance.config.dump import configuration_text
 from appliance.config.load import Config
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Serving
@@ -141,6 +142,8 @@ async def stand_by(
                 client.tally,
                 trust.certificate_ends if trust else dict,
                 trust.authority_pem if trust else bytes,
+                local_socket=config.client.socket,
+                configuration=configuration_text(config),
             )
             web = open_web(local_config, node, process_info, access, tls=trust.web_tls() if trust else None)
             async with web:

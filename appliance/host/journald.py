@@ -11,6 +11,7 @@ import logging
 import os
 import re
 import sys
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -24,6 +25,12 @@ STREAM_VARIABLE: Final = "JOURNAL_STREAM"
 TEXT_FORMAT: Final = "%(asctime)s %(levelname)s %(name)s %(message)s"
 FIELDS_MAX: Final = 32
 """The most pairs that become fields. journald accepts more, but a line with more pairs than this has a bug."""
+
+RECENT_LINES: Final = 2_000
+"""The log lines in a support bundle. More would reach further back, but the owner is asked to read them first."""
+
+RECENT_LINE_LENGTH_MAX: Final = 4_000
+"""It bounds their memory, and is enough for a traceback."""
 
 _PAIR: Final = re.compile(r'(?:^| )([a-z][a-z0-9_]{0,40})=("(?:[^"\\]|\\.)*"|\S+)')
 _SYSLOG_PRIORITIES: Final = (
@@ -50,6 +57,27 @@ class JournalHandler(logging.Handler):
             self._send(self.format(record), **fields_of(record))
         except Exception:  # noqa: BLE001 - logging's own rule: a log line never fails its caller
             self.handleError(record)
+
+
+class RecentLog(logging.Handler):
+    """Keeps the last lines in memory, because the service's user may not read the system log."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.setFormatter(logging.Formatter(TEXT_FORMAT))
+        self._lines: deque[str] = deque(maxlen=RECENT_LINES)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._lines.append(self.format(record)[:RECENT_LINE_LENGTH_MAX])
+        except Exception:  # noqa: BLE001 - logging's own rule: a log line never fails its caller
+            self.handleError(record)
+
+    def text(self) -> str:
+        return "\n".join([*self._lines, ""])
+
+
+recent_log: Final = RecentLog()
 
 
 def fields_of(record: logging.LogRecord) -> dict[str, str | int]:
@@ -84,7 +112,7 @@ def configure_logging(level: str, environment: Mapping[str, str] = os.environ) -
     else:
         handler = logging.StreamHandler()
         handler.setFormatter(logging.Formatter(TEXT_FORMAT))
-    logging.basicConfig(level=level.upper(), handlers=[handler])
+    logging.basicConfig(level=level.upper(), handlers=[handler, recent_log])
     # gRPC logs every connection that a client resets, as if it were an error of this program.
     logging.getLogger("grpc").setLevel(logging.WARNING)
 

@@ -76,6 +76,12 @@ def node_arguments(plan: NodePlan, founders: Sequence[NodePlan]) -> list[str]:
     ]
 
 
+def helper_environment() -> dict[str, str]:
+    """Return the environment for a node's child, which must neither speak to systemd nor get the node's secrets."""
+    hidden = ("NOTIFY_SOCKET", "WATCHDOG_", "RAFTBERRY_", "INFLUX_")
+    return {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
+
+
 def own_executable() -> list[str]:
     """Return the command that starts this program again: the frozen executable, or Python with our package."""
     # Without -P, files of the current folder, such as a secrets.py, would be imported in place of modules.

@@ -57,6 +57,7 @@ from appliance.web.views.series import Orders, list_series
 from appliance.web.views.static_files import get_authority, load_static, serve_static
 from appliance.web.views.status_stream import get_cluster, get_live
 from appliance.web.views.store_reads import ChartQueue
+from appliance.web.views.support_bundle import SupportBundles
 
 CALL_PATH: Final = "/api/v1/call/"
 
@@ -142,6 +143,7 @@ def make_web_server(
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
             Route(CALL_PATH + "{service}/{method}", post_call, methods=["POST"]),
             Route("/api/v1/backup", get_backup),
+            Route("/api/v1/support-bundle", SupportBundles().post, methods=["POST"]),
             _route("/api/v1/readings", ViewRoute(get_readings)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
@@ -163,7 +165,7 @@ def make_web_server(
     app.state.static = load_static()
     app.state.curves = Curves(node, app.state.charts)
     app.state.alarms = AlarmIndex(node)
-    open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/readings"}
+    open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/support-bundle", "/api/v1/readings"}
     influx_paths = [route.path_regex for route in influx_routes if isinstance(route, Route)]
 
     def allows(request: Request) -> bool:

@@ -40,6 +40,10 @@ class ProcessInfo(Struct, frozen=True):
     own_url: Callable[[str], str] = lambda _: ""
     """Returns the URL of this node's dashboard, given its peer address."""
 
+    local_socket: str = ""
+    configuration: str = ""
+    """The configuration at the start, as text without secrets."""
+
     def resources(self) -> Resources:
         return read_resources(self.data_directory)
 

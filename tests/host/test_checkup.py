@@ -9,8 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from appliance.cli.machine import doctor
-from appliance.cli.machine.doctor import check_peer, without_secrets
+from appliance.cli.machine import support_bundle
+from appliance.cli.machine.doctor import check_peer
+from appliance.cli.machine.support_bundle import log_gap, without_secrets
 from appliance.host import checkup
 from appliance.host.checkup import Finding, Harm
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
@@ -213,8 +214,8 @@ def test_no_token_or_key_goes_into_a_bundle() -> None:
 def test_a_journal_in_memory_is_named_as_a_gap_in_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(doctor, "RUNTIME_JOURNALS", tmp_path)
+    monkeypatch.setattr(support_bundle, "RUNTIME_JOURNALS", tmp_path)
     (tmp_path / f"{'5' * 32}.other-namespace").mkdir()
-    assert doctor.log_gap() == ""
+    assert log_gap() == ""
     (tmp_path / ("5" * 32)).mkdir()
-    assert "nothing from before its last start or power cut" in doctor.log_gap()
+    assert "nothing from before its last start or power cut" in log_gap()

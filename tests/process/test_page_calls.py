@@ -23,7 +23,11 @@ from tests.process.support.nodes import ROOT, Node
 
 FOR_READERS: Final = {name for name, one in PAGE_METHODS.items() if one.page is Page.READER}
 FOR_OWNERS: Final = PAGE_METHODS.keys() - FOR_READERS
-OWNER_ROUTES: Final = [("GET", "/api/v1/backup"), *(("POST", CALL + method) for method in sorted(FOR_OWNERS))]
+OWNER_ROUTES: Final = [
+    ("GET", "/api/v1/backup"),
+    ("POST", "/api/v1/support-bundle"),
+    *(("POST", CALL + method) for method in sorted(FOR_OWNERS)),
+]
 ALL_RIGHTS: Final = {"operator": True, **{kind: ["*"] for kind in ("read", "write", "key_read", "key_write")}}
 
 

@@ -38,6 +38,7 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
     "/api/v1/alarms": [("GET", "/api/v1/alarms", 200)],
     "/api/v1/call/{service}/{method}": [("POST", "/api/v1/call/ClusterService/GetStatus", 403)],
     "/api/v1/backup": [("GET", "/api/v1/backup", 403)],
+    "/api/v1/support-bundle": [("POST", "/api/v1/support-bundle", 403)],
     "/api/v1/series": [
         ("GET", "/api/v1/series", 200),
         ("GET", "/api/v1/series?q=kit&sort=-value&rollups=0&limit=5", 200),

@@ -10,6 +10,7 @@ import re
 import shlex
 import subprocess
 import sys
+import tarfile
 import time
 
 import httpx
@@ -676,6 +677,18 @@ def test_cluster_shows_the_node_and_its_graphs(tour):
     with tour.owner_page("#/cluster") as page:
         expect(page.locator("li.node .pill.lead")).to_have_count(1)
         expect(page.locator("canvas").first).to_be_visible()
+
+
+def test_only_an_owner_gets_the_support_bundle_from_the_cluster_page(tour):
+    with tour.owner_page("#/cluster", "phone") as page:
+        with page.expect_download(timeout=120_000) as download:
+            press(page, "Download a support bundle")
+        assert download.value.suggested_filename.endswith(".tar.gz")
+        with tarfile.open(download.value.path()) as archive:
+            assert "raftberry-support/sensors.json" in archive.getnames()
+    with tour.page(f"{tour.dev.web(1)}/#/cluster") as page:
+        expect(page.locator("li.node")).to_have_count(1)
+        expect(part(page, "Support")).to_have_count(0)
 
 
 @pytest.mark.long

@@ -3,46 +3,39 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import json
 import os
-import platform
-import re
-import shutil
 import socket
 import stat
-import subprocess
 import sys
-import tarfile
 import time
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from enum import Enum
 from pathlib import Path
 from typing import Final
 
 import click
-import msgspec
-from google.protobuf.json_format import MessageToDict
 
 from appliance import __version__
 from appliance.cli.arguments import OutputFile
 from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
+from appliance.cli.machine.support_bundle import log_gap, system_log, write_bundle
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.narrow import emit_fitted
 from appliance.cli.output import Row
-from appliance.config.load import CONFIGURATION_DIRECTORY, SECTIONS, Config, load
+from appliance.config.dump import configuration_text
+from appliance.config.load import CONFIGURATION_DIRECTORY, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host import container, manual
 from appliance.host.checkup import Finding, Harm, check_certificate, check_machine, check_port
 from appliance.host.machine_id import leads_here, primary_address
 from appliance.host.shared_name import find_foreign
-from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX
 from appliance.problems import Severity
-from appliance.rpc.methods import GET_STATUS, LIST_MEMBERS
+from appliance.rpc.methods import GET_STATUS
 from appliance.util.addresses import DEFAULT_PORTS, split_address
-from appliance.util.mqtt_address import parse_broker, without_login
+from appliance.util.mqtt_address import parse_broker
 from appliance.util.shell import shell_command
 from raftberry.v1 import cluster_pb2
 from raftberry_grpc.connection import Connection
@@ -54,21 +47,6 @@ PEER_TIMEOUT_S: Final = 2.0
 
 SLOW_PEER_S: Final = 0.05
 """A slower TCP handshake is reported. It takes one round trip, as each commit does."""
-
-JOURNAL_LINES: Final = 2_000
-"""The log lines in a support bundle. More would reach further back, but the owner is asked to read them first."""
-
-RUNTIME_JOURNALS: Final = Path("/run/log/journal")
-"""The folder of journals in memory, each named by a machine id. journald removes its own when it moves to the disk."""
-
-_SECRET: Final = re.compile(
-    rf"(?:{TOKEN_PREFIX}|{INVITE_PREFIX}|(?i:bearer )|raftberry_session=)[\w\-.=]+"
-    r"|-----BEGIN [^-]+-----.*?-----END [^-]+-----"
-    # The end of a private key whose first lines are missing from the log. A checksum in hex does not match.
-    r"|(?<![A-Za-z0-9+/])(?![0-9a-f]{64})[A-Za-z0-9+/]{64}(?![A-Za-z0-9+/])"
-    r"|[^\n]*\n[^\n]*-----END [^-]+-----",
-    re.DOTALL,
-)
 
 OF_DATA_DIRECTORY: Final = frozenset({"filesystem", "disk", "space", "permissions", "page size"})
 """The findings about the place of a data directory."""
@@ -104,7 +82,7 @@ def scope_of(endpoint: str, config: Config) -> Scope:
 @click.option(
     "--bundle",
     type=OutputFile(),
-    help="Write all findings, status, configuration and the last log lines, without secrets, to this .tar.gz.",
+    help="Write a support bundle to this .tar.gz: findings, status, settings and log, without secrets.",
 )
 @pass_connection
 @output_option
@@ -140,13 +118,29 @@ def doctor(connection: Connection, data: str | None, show_all: bool, bundle: Pat
     emit_fitted([_row(finding) for finding in shown], COLUMNS, output, narrow=COLUMNS)
     sys.stdout.flush()
     if bundle is not None:
-        write_bundle(bundle, findings, config, connection)
+        gap = log_gap()
+        log = "\n".join(filter(None, (gap, system_log())))
+        with bundle.open("wb") as file:
+            rows = [_row(finding) for finding in findings]
+            write_bundle(file, connection, rows, configuration=configuration_text(config), log=log)
         note(f"wrote {bundle}: read it before you send it to somebody")
-        if gap := log_gap():
+        if gap:
             note(gap)
     if not shown:
         note(f"nothing to change: {len(findings)} checks were well; see them with --all")
     return EXIT_ERROR if any(finding.harm <= Harm.STOPS for finding in findings) else EXIT_OK
+
+
+@click.command("bundle-for-node")
+@pass_connection
+def bundle_for_node(connection: Connection) -> None:
+    """Print the support bundle for the dashboard. The node gives its configuration and its log as JSON on stdin."""
+    given = json.load(sys.stdin.buffer)
+    # The service's sandbox hides most of the machine, so checks of the machine would be wrong.
+    findings = [_row(finding) for finding in _check_node(connection)]
+    write_bundle(
+        sys.stdout.buffer, connection, findings, configuration=given["configuration"], log=given["log"]
+    )
 
 
 def _configuration(findings: list[Finding], data: str | None) -> Config:
@@ -286,80 +280,6 @@ def check_peer(name: str, address: str, *, is_voter: bool = True) -> Finding:
     if is_voter and took_s > SLOW_PEER_S:
         return Finding(Harm.SLOWS, "network", found, "every write waits for it; prefer a cable to Wi-Fi")
     return Finding(Harm.NONE, "network", found)
-
-
-def write_bundle(bundle: Path, findings: Sequence[Finding], config: Config, connection: Connection) -> None:
-    """Write a .tar.gz for support. Everything that looks like a token or a key is removed."""
-    parts = {
-        "findings.json": json.dumps([_row(finding) for finding in findings], indent=2),
-        "machine.txt": f"raftberry {__version__}\n{platform.platform()}\n{platform.python_version()}\n",
-        "configuration.toml": _configuration_text(config),
-        "mounts.txt": Path("/proc/mounts").read_text(errors="replace"),
-        "log.txt": "\n".join(filter(None, (log_gap(), _log_lines()))),
-    }
-    try:
-        status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
-        members = connection.call(LIST_MEMBERS, cluster_pb2.ListMembersRequest())
-        parts["status.json"] = json.dumps(MessageToDict(status), indent=2)
-        parts["members.json"] = json.dumps(MessageToDict(members), indent=2)
-    except RaftberryError as error:
-        parts["status.json"] = str(error)
-    with tarfile.open(bundle, "w:gz") as archive:
-        for name, text in sorted(parts.items()):
-            content = without_secrets(text).encode()
-            entry = tarfile.TarInfo(f"raftberry-support/{name}")
-            entry.size = len(content)
-            entry.mtime = int(time.time())
-            entry.mode = 0o600
-            archive.addfile(entry, io.BytesIO(content))
-
-
-def _configuration_text(config: Config) -> str:
-    """Dump the effective configuration by section and key, without the MQTT broker's credentials."""
-    if config.mqtt.url:
-        mqtt = msgspec.structs.replace(config.mqtt, url=without_login(config.mqtt.url))
-        config = msgspec.structs.replace(config, mqtt=mqtt)
-    lines: list[str] = []
-    for section in SECTIONS:
-        options = getattr(config, section)
-        lines.append(f"[{section}]")
-        lines += [
-            f"{field.encode_name} = {getattr(options, field.name)!r}"
-            for field in msgspec.structs.fields(options)
-        ]
-    return "\n".join([*lines, ""])
-
-
-def without_secrets(text: str) -> str:
-    return _SECRET.sub("[removed]", text)
-
-
-def log_gap() -> str:
-    """Return a notice if journald keeps its log only in memory, as on Raspberry Pi OS, else ""."""
-    if not any(RUNTIME_JOURNALS.glob("?" * 32)):
-        return ""
-    return (
-        "this machine keeps the system log in memory, so it has nothing from before its last start or power cut. "
-        f'To keep it next time, see "Logs" in {manual.locate_page("docs/run/monitoring.md")}'
-    )
-
-
-def _log_lines() -> str:
-    """Return the last lines of the service's systemd journal, or the reason why there are none."""
-    command = shutil.which("journalctl")
-    if command is None:
-        return container.advice(
-            installed="no journalctl here\n", in_container="see `docker logs raftberry`\n"
-        )
-    done = subprocess.run(
-        [command, "-u", "raftberry", "-n", str(JOURNAL_LINES), "--no-pager", "-o", "short-iso"],
-        capture_output=True,
-        text=True,
-        errors="replace",
-        check=False,
-        timeout=30,
-    )
-    return done.stdout or done.stderr
 
 
 def _row(finding: Finding) -> Row:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
 import subprocess
 import time
@@ -30,7 +29,7 @@ from appliance.replication.core import NodeCore
 from appliance.replication.scheduler import Event
 from appliance.state.forward.receivers import StoredReceiver
 from appliance.times.retry_delay import RetryDelay
-from appliance.tools.supervisor import own_executable
+from appliance.tools.supervisor import helper_environment, own_executable
 
 log = logging.getLogger(__name__)
 
@@ -39,9 +38,6 @@ COMMAND: Final = "forward-for-node"
 RETRY_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 120.0
 """A start costs a Pi some seconds of one core, so a process that cannot run is tried seldom."""
-
-_NOT_INHERITED: Final = ("NOTIFY_SOCKET", "WATCHDOG_", "RAFTBERRY_", "INFLUX_")
-"""The process must neither speak to systemd for the node, nor get the node's secrets."""
 
 
 class _Duty(Struct, frozen=True):
@@ -144,13 +140,12 @@ async def _process() -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.Stream
 
 
 def _spawn(link: socket.socket) -> subprocess.Popen[bytes]:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_INHERITED)}
     with link:
         # In a session of its own, Ctrl-C at the node's terminal does not reach it.
         return subprocess.Popen(
             [*own_executable(), COMMAND],
             stdin=link.fileno(),
             stdout=subprocess.DEVNULL,
-            env=environment,
+            env=helper_environment(),
             start_new_session=True,
         )

@@ -59,6 +59,9 @@ export async function get(path, parameters = {}) {
   }
 }
 
+/** Return a file that the node makes on request. @param {string} path @returns {Promise<Blob>} */
+export const fetchFile = (path) => send(path, { method: "POST" }, GET_MS_MAX);
+
 /** Let new requests wait, within their time limits. */
 export function holdRequests() {
   held ??= new Set();
@@ -133,13 +136,13 @@ export async function post(path, body) {
   }
 }
 
-/** Return the JSON of an answer, or throw its refusal as a CallError. @param {Response} answer */
+/** Return the JSON or the file of an answer, or throw its refusal as a CallError. @param {Response} answer */
 async function read(answer) {
   const type = answer.headers.get("content-type") ?? "";
   // A node sends none of these. It is no refusal: a proxy may have lost the answer to a change.
   if (type.startsWith("text/html") || [502, 504].includes(answer.status))
     throw new ProxyError(`A proxy answered in place of the node, with status ${answer.status}`);
-  if (answer.ok) return answer.json();
+  if (answer.ok) return type === "application/gzip" ? answer.blob() : answer.json();
   const isJson = type.startsWith("application/json");
   const { error, ...details } = isJson ? await answer.json() : { error: (await answer.text()).trim() };
   // The login may have ended. The page then hides its forms, or asks for a login.

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli.machine.doctor import _configuration_text
 from appliance.cli.mqtt.preview import RETAINED, rows_from, rows_of
+from appliance.config.dump import configuration_text
 from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.mqtt.messages.topics import Filters
@@ -108,7 +108,7 @@ def test_the_login_at_the_broker_is_in_no_message_and_no_bundle() -> None:
     with pytest.raises(ConfigurationError, match=r"mqtt\.url") as caught:
         configured(url="mqtt://ann:sec/ret@broker.local")
     assert "ret" not in str(caught.value).replace("secret", "")
-    text = _configuration_text(configured(url="mqtt://ann:hidden@broker.local"))
+    text = configuration_text(configured(url="mqtt://ann:hidden@broker.local"))
     assert "mqtt://broker.local:1883" in text
     assert "hidden" not in text
     assert "ann:" not in text

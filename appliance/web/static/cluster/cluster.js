@@ -11,6 +11,7 @@ import { DeadNodeActions } from "./dead-node.js";
 import { troublesOf, ForwardingCard, useReceivers } from "./forwarding.js";
 import { isMajorityReachable, rolesOf, stateOf, unreachableNames } from "./members.js";
 import { leaderStatus, problemsOf } from "./problems.js";
+import { SupportCard } from "./support.js";
 import { WearCard } from "./wear.js";
 
 /** @import { CatchUpStatus, ObservedStatus, Proto } from "#api" */
@@ -66,7 +67,8 @@ export default function ClusterPage() {
       ${names.map((name) => html`<${NodeCard} key=${name} name=${name} best=${best} />`)}
     </ul>
     ${isOwner() && html`<${ForwardingCard} receivers=${receivers ?? []} /><${WearCard} />`}
-    <div class="grid two">${GRAPHS.map((graph) => html`<${GraphCard} graph=${graph} names=${names} />`)}</div>`;
+    <div class="grid two">${GRAPHS.map((graph) => html`<${GraphCard} graph=${graph} names=${names} />`)}</div>
+    ${isOwner() && html`<${SupportCard} node=${live.own} />`}`;
 }
 
 /** @param {{ best: ObservedStatus, names: string[] }} props `best`: the status of the node that knows most */
