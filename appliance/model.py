@@ -54,6 +54,16 @@ def member_host(cluster_id: ClusterId, member_id: MemberId) -> str:
     return f"{hex_id(member_id)}.member.{hex_id(cluster_id)}.{NODE_HOST}"
 
 
+class MachineId(Struct, frozen=True):
+    """The hashes that tie a data directory to a machine (host/machine_id.py). Each may be empty."""
+
+    system: str
+    """The hash of the installed system together with its board, or of a container's volume."""
+
+    board: str = ""
+    """The hash of the board's serial number alone, which a new root file system does not change."""
+
+
 class TlsMaterial(Struct, frozen=True):
     """The key, the certificates and the trusted CA of one end of TLS, as PEM. Its repr reveals nothing."""
 

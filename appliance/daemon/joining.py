@@ -32,7 +32,7 @@ from appliance.config.load import Config
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
 from appliance.host.daemon_threads import in_daemon_thread
 from appliance.ingest.wired import carried
-from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
+from appliance.model import ClusterId, Configuration, MachineId, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, make_request, sign_claim
@@ -288,7 +288,7 @@ def _stored_authority(intent: Intent) -> Authority | None:
         return None
 
 
-def save_wired_readings(config: Config, intent: Intent, machine_id: str) -> None:
+def save_wired_readings(config: Config, intent: Intent, machine_id: MachineId) -> None:
     """Save the wired sensors' readings to a file for the new cluster, if the intent asks for that. Blocks.
 
     It begins step 3, and does nothing if the file exists.
@@ -304,7 +304,7 @@ def save_wired_readings(config: Config, intent: Intent, machine_id: str) -> None
         log.error("the readings of wired sensors are not carried over: %s", error)
 
 
-def complete(config: Config, intent: Intent, machine_id: str) -> None:
+def complete(config: Config, intent: Intent, machine_id: MachineId) -> None:
     """Finish an accepted join: replace the data directory by that of the new member, and install its certificate.
 
     This is step 3. Each part can be repeated after a power cut, and the intent is removed last.
@@ -337,7 +337,7 @@ def complete(config: Config, intent: Intent, machine_id: str) -> None:
     log.info("joined cluster=%s member=%s", response.cluster_id, hex_id(intent.member_id))
 
 
-def _has_new_directory(config: Config, intent: Intent, machine_id: str) -> bool:
+def _has_new_directory(config: Config, intent: Intent, machine_id: MachineId) -> bool:
     """Return whether the data directory already has the intent's member id, as after an interrupted `complete`."""
     try:
         with _open(config, intent, machine_id) as directory:
@@ -347,7 +347,7 @@ def _has_new_directory(config: Config, intent: Intent, machine_id: str) -> bool:
         return False
 
 
-def _open(config: Config, intent: Intent, machine_id: str) -> DataDirectory:
+def _open(config: Config, intent: Intent, machine_id: MachineId) -> DataDirectory:
     """Open the data directory. An empty one is created with the intent's member id."""
     return DataDirectory.open(
         config.data,

@@ -20,6 +20,7 @@ from appliance.daemon.joining import read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, by_hand, rebuild_intent
 from appliance.daemon.standby_notes import retry_notes, standby_notes
 from appliance.errors import ConditionFailed, CorruptData, DataDirectoryRefused, WrittenByNewer
+from appliance.model import MachineId
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log
@@ -79,7 +80,7 @@ _WAITING_FOR_MAJORITY: Final = frozenset(_ADVICE) - {Step.ORIGINAL_CONNECTED, St
 class MovedBoard:
     """Polls the members on behalf of an SD card in another board, and acts on their answers."""
 
-    def __init__(self, serving: Serving, machine: str, restart: Callable[[], None]) -> None:
+    def __init__(self, serving: Serving, machine: MachineId, restart: Callable[[], None]) -> None:
         """Read the card's data, which takes as long as a start.
 
         `machine` is this board's id. `restart` ends the serving phase. Raises WrittenByNewer, because the data of a
@@ -95,7 +96,7 @@ class MovedBoard:
             serving.directory.identity,
             holding,
             self.clock,
-            machine=machine,
+            machine=machine.board or machine.system,
             peer_address=serving.config.advertised_peer_address,
             rebuild_after_ns=serving.config.cluster.rebuild_after_ns,
         )

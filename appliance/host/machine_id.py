@@ -1,7 +1,7 @@
 """The identity of this machine, which ties a data directory to it.
 
-Invariant: the identity is the same at every boot of this machine. It differs when a copy of its SD card runs in
-another board, if the board has a serial number.
+Invariant: a board with a serial number is recognised under any root file system, and a copy of its SD card in another
+board is not. Without such a number, /etc/machine-id stands for the machine.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import psutil
 from appliance.host import container
 from appliance.host.kernel import ROOT
 from appliance.host.networks import own_addresses
+from appliance.model import MachineId
 
 MDNS_DOMAIN: Final = ".local"
 
@@ -25,18 +26,31 @@ _MACHINE_ID_FILES: Final = ("etc/machine-id", "var/lib/dbus/machine-id")
 _SERIAL_FILES: Final = ("proc/device-tree/serial-number", "sys/firmware/devicetree/base/serial-number")
 
 
-def machine_id(root: Path = ROOT) -> str:
-    """Return 32 hex digits made of /etc/machine-id and the board's serial number. Empty if the machine has neither.
+def machine_id(root: Path = ROOT) -> MachineId:
+    """Return the hashes of /etc/machine-id with the board's serial number, and of that number alone.
 
-    They are hashed, because machine-id(5) asks not to publish the id. In a container, the volume's identity counts.
+    They are hashed, because machine-id(5) asks not to publish the id. In a container, only the volume counts.
     """
     if volume := container.volume():
-        parts = container.volume_identity(volume, _text(root / "proc/cpuinfo"))
-    else:
-        parts = [_first_text(root, _MACHINE_ID_FILES), board_serial(root)]
+        return MachineId(_hash(*container.volume_identity(volume, _text(root / "proc/cpuinfo"))))
+    serial = board_serial(root)
+    return MachineId(
+        system=_hash(_first_text(root, _MACHINE_ID_FILES), serial),
+        board="" if _is_placeholder(serial) else _hash(serial),
+    )
+
+
+def _hash(*parts: str) -> str:
+    """Return 32 hex digits, or an empty text if all parts are empty."""
     if not any(parts):
         return ""
     return hashlib.sha256(b"raftberry\0" + "\0".join(parts).encode()).hexdigest()[:32]
+
+
+def _is_placeholder(serial: str) -> bool:
+    """Return whether firmware may give this to all boards that lack a number: zeros, a word, or 0123456789."""
+    is_filler = len(set(serial)) <= 2 or not any(map(str.isdigit, serial))
+    return is_filler or serial.lower() in "01234567890123456789abcdef"
 
 
 def describe_machine(root: Path = ROOT) -> str:

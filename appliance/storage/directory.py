@@ -38,6 +38,7 @@ from appliance.model import (
     ClusterId,
     Configuration,
     Inheritance,
+    MachineId,
     Member,
     MemberId,
     Position,
@@ -121,7 +122,7 @@ class DataDirectory:
         path: str | os.PathLike[str],
         *,
         name: str,
-        machine_id: str,
+        machine_id: MachineId,
         founders: Sequence[str],
         draw_member_id: Callable[[], int],
         options: StorageOptions = DEFAULT_OPTIONS,
@@ -140,7 +141,8 @@ class DataDirectory:
             expected = Identity(
                 member_id=MemberId(0),
                 name=name,
-                machine=machine_id,
+                machine=machine_id.system,
+                board=machine_id.board,
                 cluster_id=ClusterId(0),
                 founders=tuple(sorted(founders)),
                 members=(),
@@ -296,15 +298,14 @@ class DataDirectory:
         assert member is not None, "a cluster that has not taken this member in can't be joined"
         self.set_cluster(cluster_id, configuration.members, configuration.version)
 
-    def move(self, machine_id: str, cluster_id: ClusterId) -> None:
+    def move(self, machine_id: MachineId, cluster_id: ClusterId) -> None:
         """Store a new machine id and a new cluster id in one write, for a disk that was moved.
 
         So a power cut cannot leave the old cluster id on the new machine. The old cluster is not notified.
         """
         self._write_identity(
             replace(
-                self._identity,
-                machine=machine_id,
+                self._identity.bound_to(machine_id),
                 cluster_id=cluster_id,
                 outlived=(),
                 has_changed_board=True,
@@ -346,9 +347,9 @@ class DataDirectory:
         """Store the log index at which a restore or a recovery goes on, so that a later one can pass it."""
         self._write_identity(replace(self._identity, jumped_to=index, is_jump_pending=False))
 
-    def bind(self, machine_id: str) -> None:
+    def bind(self, machine_id: MachineId) -> None:
         """Store a new machine id. The node keeps its member id and its cluster, and so its vote."""
-        self._write_identity(replace(self._identity, machine=machine_id))
+        self._write_identity(self._identity.bound_to(machine_id))
 
     def renew_cluster(
         self,
@@ -356,7 +357,7 @@ class DataDirectory:
         members: Sequence[Member],
         version: int,
         *,
-        machine_id: str,
+        machine_id: MachineId,
         last: Position,
     ) -> None:
         """Store the identity of a new cluster that is recovered from this node's data, on this machine.
@@ -369,8 +370,7 @@ class DataDirectory:
         superseded = (*self._identity.superseded, self._identity.cluster_id)[-SUPERSEDED_MAX:]
         self._write_identity(
             replace(
-                self._identity,
-                machine=machine_id,
+                self._identity.bound_to(machine_id),
                 cluster_id=cluster_id,
                 members=tuple(members),
                 members_version=version,
@@ -627,7 +627,7 @@ def _check_name(path: Path, found: Identity, name: str) -> None:
 
 def _check_identity(path: Path, found: Identity, expected: Identity) -> None:
     _check_name(path, found, expected.name)
-    if found.machine != expected.machine:
+    if not found.belongs_to(MachineId(expected.machine, expected.board)):
         raise OnOtherMachine(
             f"{path} belongs to machine {found.machine!r}, this is {expected.machine!r}: a cloned or moved "
             f"card, and two nodes with one identity would vote twice: {_DOUBT}"

@@ -15,7 +15,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData, DataDirectoryRefused, WrittenByNewer
-from appliance.model import ClusterId, Inheritance, Member, MemberId, Ownership, ReturnedMember, hex_id
+from appliance.model import (
+    ClusterId,
+    Inheritance,
+    MachineId,
+    Member,
+    MemberId,
+    Ownership,
+    ReturnedMember,
+    hex_id,
+)
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record
 from appliance.storage.replacement import pending_replacement
 
@@ -84,6 +93,16 @@ class Identity(Struct, frozen=True):
 
     inheritance: Inheritance = Inheritance()
 
+    board: str = ""
+    """MachineId.board, as `machine` is MachineId.system. A release that does not know it drops it at its next write."""
+
+    def belongs_to(self, machine_id: MachineId) -> bool:
+        """Return whether this is the node's machine: the same system, or the same board under another one."""
+        return self.machine == machine_id.system or (self.board != "" and self.board == machine_id.board)
+
+    def bound_to(self, machine_id: MachineId) -> Identity:
+        return replace(self, machine=machine_id.system, board=machine_id.board)
+
     def inheritance_for_successor(self) -> Inheritance:
         """Return the inheritance of a cluster that takes this one's place under a new id."""
         own = self.inheritance
@@ -112,6 +131,8 @@ def encode_identity(identity: Identity) -> bytes:
             for member in identity.members
         ],
     }
+    if identity.board:
+        document["board"] = identity.board
     if identity.members_version != 1:
         document["members_version"] = identity.members_version
     for name, clusters in (("superseded", identity.superseded), ("outlived", identity.outlived)):
@@ -164,6 +185,7 @@ def decode_identity(content: bytes) -> Identity:
             member_id=MemberId(int(document["member_id"], 16)),
             name=document["name"],
             machine=document["machine"],
+            board=document.get("board", ""),
             cluster_id=ClusterId(int(document["cluster_id"], 16)),
             founders=tuple(document["founders"]),
             members=tuple(_member(fields) for fields in document["members"]),

@@ -9,6 +9,7 @@ import pytest
 
 from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError
+from appliance.model import MachineId
 from appliance.storage.directory import DataDirectory, StorageOptions, discard
 from appliance.util.addresses import is_loopback, join_address, parse_members, read_address, split_address
 
@@ -76,7 +77,12 @@ def test_a_machine_with_a_new_host_name_keeps_the_node_name_of_its_directory(
 
     assert name_of("raspberrypi") == ("raspberrypi", "raspberrypi")
     DataDirectory.open(
-        data, name="raspberrypi", machine_id="m", founders=(), draw_member_id=lambda: 1, options=SMALL
+        data,
+        name="raspberrypi",
+        machine_id=MachineId("m"),
+        founders=(),
+        draw_member_id=lambda: 1,
+        options=SMALL,
     ).close()
     # The new name applies to the next cluster that the machine joins.
     assert name_of("pi-1") == ("raspberrypi", "pi-1")

@@ -13,7 +13,7 @@ import pytest
 from appliance.config.load import load
 from appliance.daemon import moved_board
 from appliance.daemon.assembly import Serving
-from appliance.model import ClusterId, Member, MemberId
+from appliance.model import ClusterId, MachineId, Member, MemberId
 from appliance.state import StateMachine
 from appliance.storage.directory import DataDirectory
 
@@ -21,7 +21,7 @@ from appliance.storage.directory import DataDirectory
 @pytest.fixture
 def card(tmp_path: Path) -> Iterator[DataDirectory]:
     with DataDirectory.open(
-        tmp_path, name="pi-1", machine_id="old", founders=(), draw_member_id=lambda: 1
+        tmp_path, name="pi-1", machine_id=MachineId("old"), founders=(), draw_member_id=lambda: 1
     ) as made:
         yield made
 
@@ -41,7 +41,7 @@ def put_into_board(card: DataDirectory, other_port: int) -> moved_board.MovedBoa
         peer_server=SimpleNamespace(),
         trust=SimpleNamespace(peer_credentials=None),
     )
-    return moved_board.MovedBoard(cast(Serving, serving), "new", serving.stopped.set)
+    return moved_board.MovedBoard(cast(Serving, serving), MachineId("new"), serving.stopped.set)
 
 
 async def test_a_card_that_stays_out_accepts_none_of_its_logins(

@@ -15,7 +15,7 @@ from appliance.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.config.load import load
 from appliance.daemon import moved_board, standby_notes
 from appliance.daemon.assembly import Serving
-from appliance.model import ClusterId, Member, MemberId
+from appliance.model import ClusterId, MachineId, Member, MemberId
 from appliance.node.recovery.moved_member import Step, Verdict
 from appliance.state.alarms.rules import Target
 from appliance.storage.directory import DataDirectory
@@ -61,7 +61,7 @@ def wait_in_board(
             peer_server=SimpleNamespace(),
             trust=SimpleNamespace(peer_credentials=None),
         )
-        board = moved_board.MovedBoard(cast(Serving, serving), "new", stopped.set)
+        board = moved_board.MovedBoard(cast(Serving, serving), MachineId("new"), stopped.set)
         board.state.alarms.targets["phone"] = Target("phone", "ntfy", "http://127.0.0.1:9/topic", 0, True)
         boards.append(board)
         await board.run()
@@ -69,7 +69,7 @@ def wait_in_board(
         return board
 
     with DataDirectory.open(
-        data, name="pi-2", machine_id="old", founders=(), draw_member_id=lambda: 2
+        data, name="pi-2", machine_id=MachineId("old"), founders=(), draw_member_id=lambda: 2
     ) as directory:
         members = [Member(MemberId(n), f"pi-{n}", n, f"127.0.0.1:{n}") for n in (1, 2, 3)]
         directory.set_cluster(ClusterId(1), members)

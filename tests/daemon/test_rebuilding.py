@@ -16,7 +16,7 @@ from appliance.daemon import rebuilding
 from appliance.daemon.joining import Intent, complete
 from appliance.daemon.own_addresses import move_advertised
 from appliance.host.networks import OwnAddresses
-from appliance.model import ClusterId, Member, MemberId, hex_id
+from appliance.model import ClusterId, MachineId, Member, MemberId, hex_id
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
 from appliance.storage.identity import Identity
@@ -65,7 +65,7 @@ def test_a_node_that_lost_its_address_during_the_wait_advertises_the_new_one(
     config: Config, intent: Intent
 ) -> None:
     DataDirectory.open(
-        config.data, name="pi-2", machine_id="board", founders=(), draw_member_id=lambda: ME
+        config.data, name="pi-2", machine_id=MachineId("board"), founders=(), draw_member_id=lambda: ME
     ).close()
     keyring = Keyring(config.data)
     keyring.found(CLUSTER)
@@ -78,7 +78,7 @@ def test_a_node_that_lost_its_address_during_the_wait_advertises_the_new_one(
     complete(
         config,
         replace(intent, key_pem=key.decode(), answer=base64.b64encode(welcome.SerializeToString()).decode()),
-        "board",
+        MachineId("board"),
     )
     assert move_advertised(config, keyring, OwnAddresses(all=(NEW,), local=(NEW,)))
     assert keyring.advertised_host == NEW

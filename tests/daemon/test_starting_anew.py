@@ -16,7 +16,7 @@ from appliance.daemon.founding.preparing import give_up_if_expendable, secret_au
 from appliance.daemon.founding.unused import shows_use
 from appliance.errors import ConfigurationError
 from appliance.ingest.wired import carried
-from appliance.model import ClusterId, HardState, Member, MemberId
+from appliance.model import ClusterId, HardState, MachineId, Member, MemberId
 from appliance.security.cluster_secret import create_secret
 from appliance.security.keyring import Keyring
 from appliance.state.membership import AddLearner, RemoveMember
@@ -59,7 +59,7 @@ def configured(folder: Path, *, has_files: bool = True) -> Config:
 
 def opened(config: Config) -> DataDirectory:
     return DataDirectory.open(
-        config.data, name=ME.name, machine_id="pi", founders=[ME.name], draw_member_id=lambda: 1
+        config.data, name=ME.name, machine_id=MachineId("pi"), founders=[ME.name], draw_member_id=lambda: 1
     )
 
 
@@ -75,7 +75,7 @@ def store(node: MemoryNode, config: Config) -> None:
 
 
 def is_kept(config: Config, machine: str = "pi") -> bool:
-    give_up_if_expendable(config, machine)
+    give_up_if_expendable(config, MachineId(machine))
     return bool(stored_name(config.data))
 
 
@@ -204,7 +204,7 @@ def test_only_a_cluster_of_one_without_a_ca_takes_that_of_the_secret(tmp_path: P
 def test_a_member_of_two_with_the_secrets_ca_awaits_no_founding(tmp_path: Path) -> None:
     config = configured(tmp_path)
     with DataDirectory.open(
-        config.data, name=ME.name, machine_id="pi", founders=[], draw_member_id=lambda: 1
+        config.data, name=ME.name, machine_id=MachineId("pi"), founders=[], draw_member_id=lambda: 1
     ) as directory:
         directory.set_cluster(ClusterId(7), [ME, OTHER])
         Keyring(config.data).set_authority(secret_authority(config))
@@ -228,7 +228,7 @@ async def test_a_crash_at_any_sync_leaves_the_old_data_aside_and_the_wired_readi
     tmp_path: Path,
 ) -> None:
     def start(config: Config) -> None:
-        give_up_if_expendable(config, "pi")
+        give_up_if_expendable(config, MachineId("pi"))
         with opened(config) as directory:
             assert take_secret(config, directory.identity) == []
 

@@ -21,7 +21,7 @@ def volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def write(root: Path, name: str, text: str) -> None:
-    (root / name).parent.mkdir(exist_ok=True)
+    (root / name).parent.mkdir(parents=True, exist_ok=True)
     (root / name).write_text(text)
 
 
@@ -30,7 +30,15 @@ def test_a_new_container_on_the_same_volume_is_the_same_machine(volume: Path, tm
     write(tmp_path, "etc/machine-id", "1" * 32)
     write(volume, "raftberry/identity", "")
     volume.chmod(0o700)
-    assert machine_id(tmp_path) == before != ""
+    assert machine_id(tmp_path) == before
+    assert before.system
+
+
+def test_a_container_is_not_known_by_its_board(volume: Path, tmp_path: Path) -> None:
+    """A copy of the volume may run on the same board."""
+    write(tmp_path, "proc/cpuinfo", "Serial\t\t: 10000000aaaaaaaa\n")
+    write(tmp_path, "proc/device-tree/serial-number", "10000000aaaaaaaa\0")
+    assert machine_id(tmp_path).board == ""
 
 
 @pytest.mark.parametrize("has_birth", [True, False])

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance.model import MachineId
 from appliance.host import machine_id as machine
 from appliance.host import notify
 from appliance.host.machine_id import board_serial, machine_id, present_host
@@ -30,7 +31,28 @@ def test_the_same_card_in_another_board_is_another_machine(tmp_path: Path) -> No
     other = make_root(tmp_path / "other", machine="abc", serial="10000000bbbb")
     assert machine_id(one) == machine_id(one) != machine_id(other)
     assert board_serial(one) == "10000000aaaa"
-    assert len(machine_id(one)) == 32
+    assert machine_id(one).board != machine_id(other).board
+
+
+def test_a_new_root_changes_the_system_but_not_the_board(tmp_path: Path) -> None:
+    one = machine_id(make_root(tmp_path / "one", machine="abc", serial="10000000aaaa"))
+    other = machine_id(make_root(tmp_path / "other", machine="def", serial="10000000aaaa"))
+    assert one.system != other.system
+    assert one.board == other.board != ""
+
+
+@pytest.mark.parametrize(
+    "serial", ["", "0", "0000000000000000", "1000000000000000", "ffffffff", "1234567890", "0123456789ABCDEF", "Unknown"]
+)  # fmt: skip
+def test_a_placeholder_is_no_serial_number(tmp_path: Path, serial: str) -> None:
+    assert machine_id(make_root(tmp_path, machine="abc", serial=serial)).board == ""
+
+
+@pytest.mark.parametrize(
+    ("serial", "system"), [("10000000aaaa", "df4f59219ea07eb3de3be5cc783da346"), ("0000000000000000", "422c92471c3197311bb3ffbc7f5e17ac"), ("", "fd79fb5f1eb05eb805f2078a7a42f75a")]
+)
+def test_the_system_has_the_hash_that_earlier_releases_compare(tmp_path: Path, serial: str, system: str) -> None:
+    assert machine_id(make_root(tmp_path, machine="abc", serial=serial)).system == system
 
 
 def test_a_renamed_machine_is_advertised_by_its_new_name(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -53,13 +75,13 @@ def test_a_renamed_machine_is_advertised_by_its_new_name(monkeypatch: pytest.Mon
 
 
 def test_a_machine_without_identity_has_an_empty_one(tmp_path: Path) -> None:
-    assert machine_id(make_root(tmp_path / "a")) == ""
-    assert machine_id(make_root(tmp_path / "b", machine="uninitialized")) == ""
+    assert machine_id(make_root(tmp_path / "a")) == MachineId("")
+    assert machine_id(make_root(tmp_path / "b", machine="uninitialized")) == MachineId("")
 
 
 def test_the_machine_id_itself_is_not_shown(tmp_path: Path) -> None:
     secret = "0123456789abcdef0123456789abcdef"
-    assert secret not in machine_id(make_root(tmp_path / "a", machine=secret))
+    assert secret not in repr(machine_id(make_root(tmp_path / "a", machine=secret, serial=secret)))
 
 
 def test_sensors_are_finite_numbers_under_plain_names() -> None:

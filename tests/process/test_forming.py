@@ -129,7 +129,7 @@ def test_a_node_with_the_data_of_another_machine_joins_with_one_command(start_cl
     identity = decode_identity(identity_file.read_bytes())
     # A card that has heard of another member does not go on by itself.
     members = (*identity.members, Member(MemberId(9), "n9", 2, "127.0.0.1:9"))
-    moved = replace(identity, machine="another", members=members, members_version=99)
+    moved = replace(identity, machine="another", board="", members=members, members_version=99)
     identity_file.write_bytes(encode_identity(moved))
     second.start()
     (alarm,) = second.wait_role(cluster_pb2.ROLE_QUARANTINED).alarms

@@ -11,13 +11,15 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.errors import Quarantined
-from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity
+from appliance.host.machine_id import machine_id
+from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity, stored_identity
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.storage.spool_frames import encode_frames
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 from raftberry.v1 import cluster_pb2, maintenance_pb2, maintenance_pb2_grpc, reading_pb2
 from raftberry_grpc.failures import from_call
-from tests.process.support.nodes import Cluster, Node, free_address, raftberry, wait_for
+from tests.host.test_host import make_root
+from tests.process.support.nodes import Cluster, Node, Program, free_address, raftberry, wait_for
 
 
 @pytest.fixture
@@ -31,7 +33,7 @@ def change_board(node: Node) -> None:
     """Let the node's board die, and prepare its card to start in another, at another address."""
     node.kill()
     file = node.data / IDENTITY_FILE
-    file.write_bytes(encode_identity(replace(decode_identity(file.read_bytes()), machine="another")))
+    file.write_bytes(encode_identity(replace(decode_identity(file.read_bytes()), machine="another", board="")))
     node.peer_address = free_address()
 
 
@@ -50,6 +52,35 @@ def move_card(node: Node) -> cluster_pb2.GetStatusResponse:
     change_board(node)
     node.start()
     return before
+
+
+def test_nodes_go_on_under_new_roots_and_only_another_board_is_noticed(tmp_path: Path) -> None:
+    def boot(node: Node, system: str, board: str) -> Path:
+        root = make_root(tmp_path / f"{system}-{board}", machine=system, serial=f"10000000abc{board}")
+        node.program = Program.variant("on_board", str(root))
+        return root
+
+    with Cluster(tmp_path, size=2) as cluster:
+        for node in cluster:
+            boot(node, "old", node.name)
+        cluster.start()
+        cluster.kill_all()
+        first, second = cluster.nodes
+        # The previous release records no board.
+        file = first.data / IDENTITY_FILE
+        file.write_bytes(encode_identity(replace(stored_identity(first.data), board="")))
+        cluster.start()
+        cluster.kill_all()
+        roots = [boot(node, "new", node.name) for node in cluster]
+        cluster.start()
+
+        cluster.command("write", "kitchen", "temperature", "21.5")
+        # The previous release compares only this.
+        assert stored_identity(first.data).machine == machine_id(roots[0]).system
+        second.kill()
+        boot(second, "new", "n3")
+        second.start()
+        second.wait_role(cluster_pb2.ROLE_QUARANTINED)
 
 
 @pytest.mark.parametrize("size", [1])

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from appliance.model import MachineId
 from appliance.cli.cluster import own_service
 from appliance.cli.main import run
 from appliance.config.load import load
@@ -70,7 +71,7 @@ def test_a_start_makes_the_jump_of_an_interrupted_recovery(make_cluster) -> None
     node.command("write", "hall", "t", "1")
     node.kill()
     with DataDirectory.open_as_found(node.data) as directory:
-        machine = directory.identity.machine
+        machine = MachineId(directory.identity.machine, directory.identity.board)
         force_new_cluster(
             directory, draw_cluster_id=lambda: 7, peer_address=node.peer_address, machine_id=machine
         )

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.model import ClusterId, Member, MemberId
+from appliance.model import ClusterId, MachineId, Member, MemberId
 from appliance.security.kept import folder_with_authority
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
@@ -13,7 +13,7 @@ from appliance.storage.directory import DataDirectory
 def set_aside(folder: Path, *, cluster: int | None, authority: int | None) -> Path:
     if cluster is not None:
         with DataDirectory.open(
-            folder, name="a", machine_id="pi", founders=["a"], draw_member_id=lambda: 1
+            folder, name="a", machine_id=MachineId("pi"), founders=["a"], draw_member_id=lambda: 1
         ) as directory:
             directory.set_cluster(ClusterId(cluster), [Member(MemberId(1), "a", 1, "a:7441")])
     if authority is not None:

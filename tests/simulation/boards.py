@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.model import ClusterId
+from appliance.model import ClusterId, MachineId
 from appliance.node.recovery import force_new_cluster, moved_card
 from tests.simulation.moved_cards import Card
 from tests.simulation.node import Machine
@@ -19,7 +19,9 @@ NEW_BOARD: Final = "new board"
 
 def start_in_new_board(world: World, machine: Machine) -> bool:
     """Start the machine's card in another board. Return False if the node stays out."""
-    is_adopted = moved_card.adopt_if_alone(Card(machine), machine_id=NEW_BOARD, cluster_id=NEW_CLUSTER)
+    is_adopted = moved_card.adopt_if_alone(
+        Card(machine), machine_id=MachineId(NEW_BOARD), cluster_id=NEW_CLUSTER
+    )
     if is_adopted:
         world.restart(machine)
     return is_adopted
@@ -31,6 +33,6 @@ def recover_in_new_board(world: World, machine: Machine) -> None:
         Card(machine),
         draw_cluster_id=lambda: NEW_CLUSTER,
         peer_address=machine.address,
-        machine_id=NEW_BOARD,
+        machine_id=MachineId(NEW_BOARD),
     )
     world.restart(machine)

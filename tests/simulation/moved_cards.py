@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from appliance.errors import DataDirectoryRefused, NotApplied, NotFound, OutcomeUnknown
-from appliance.model import ClusterId, Configuration, Member, MemberId
+from appliance.model import ClusterId, Configuration, MachineId, Member, MemberId
 from appliance.node.recovery.force_new_cluster import Holding, examine_moved
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.recovery.moved_member import Answer, MovedMember, Step
@@ -188,7 +188,7 @@ class BoardFaults:
         machine.crash()
         machine.disk.fail_next_commit = machine.disk.is_full = False
         cluster_id = ClusterId(self._rng.getrandbits(63) + 1)
-        is_adopted = adopt_if_alone(Card(machine), machine_id="board", cluster_id=cluster_id)
+        is_adopted = adopt_if_alone(Card(machine), machine_id=MachineId("board"), cluster_id=cluster_id)
         require(is_adopted, "moved_card", "the card of the only member stays out")
         self._site.cluster_id = cluster_id
         self._site.restart(machine)

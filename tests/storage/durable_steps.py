@@ -14,7 +14,7 @@ from appliance.daemon.joining import Intent, write_intent
 from appliance.host.whole_file import sync_file, whole_file
 from appliance.ingest.wired import carried
 from appliance.limits import KIB, MIB
-from appliance.model import ClusterId, HardState, MemberId, Position
+from appliance.model import ClusterId, HardState, MachineId, MemberId, Position
 from appliance.mqtt.broker.server.certificate import BrokerCertificate
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import NewNode, restore
@@ -31,7 +31,9 @@ from tests.storage.synced_files import SyncedFiles
 
 
 def open_directory(data: Path) -> DataDirectory:
-    return DataDirectory.open(data, name="a", machine_id="m", founders=["a"], draw_member_id=lambda: 1)
+    return DataDirectory.open(
+        data, name="a", machine_id=MachineId("m"), founders=["a"], draw_member_id=lambda: 1
+    )
 
 
 def journal_and_store(root: Path) -> Iterator[str]:
@@ -120,7 +122,7 @@ def backups(root: Path) -> Iterator[str]:
         file.write(content)
         sync_file(file)
     yield "a backup or an export"
-    node = NewNode("b", "m", "b:7441", lambda: 9, ClusterId, lambda *_: "")
+    node = NewNode("b", MachineId("m"), "b:7441", lambda: 9, ClusterId, lambda *_: "")
     restore(BackupReader(io.BytesIO(content)), root / "data", node, set_aside=discarded_name(MemberId(9)))
     yield "a restore"
 

@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
-from appliance.model import ClusterId, Configuration, Member, MemberId, Position
+from appliance.model import ClusterId, Configuration, MachineId, Member, MemberId, Position
 from appliance.storage.batch import Append
 from appliance.storage.directory import (
     CURRENT_FILE,
@@ -36,7 +36,7 @@ FOUNDERS = ("pi-1", "pi-2", "pi-3")
 def open_directory(path: Path, **changed: object) -> DataDirectory:
     arguments: dict[str, object] = {
         "name": "pi-1",
-        "machine_id": "machine-a",
+        "machine_id": MachineId("machine-a"),
         "founders": FOUNDERS,
         "draw_member_id": lambda: 0xABC,
         "options": OPTIONS,
@@ -141,10 +141,10 @@ def test_a_directory_in_use_is_refused_with_the_pid(data: Path) -> None:
     [
         ({"name": "pi-2"}, "belongs to node 'pi-1', this is 'pi-2'; check --name"),
         (
-            {"machine_id": "machine-b"},
+            {"machine_id": MachineId("machine-b")},
             "belongs to machine 'machine-a', this is 'machine-b': a cloned or moved card",
         ),
-        ({"machine_id": "machine-b"}, "it takes no part, and what is there is kept"),
+        ({"machine_id": MachineId("machine-b")}, "it takes no part, and what is there is kept"),
         (
             {"founders": ("pi-1", "pi-9")},
             "founded by pi-1, pi-2, pi-3, --initial-members names pi-1, pi-9: another cluster",
@@ -155,6 +155,24 @@ def test_another_node_machine_or_cluster_is_refused(
     data: Path, changed: dict[str, object], words: str
 ) -> None:
     assert words in refusal(data, **changed)
+
+
+def test_a_directory_opens_under_a_new_system_only_on_its_own_board(data: Path) -> None:
+    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b", "board-a"))
+    with open_directory(data) as directory:
+        directory.bind(MachineId("machine-a", "board-a"))
+
+    open_directory(data, machine_id=MachineId("machine-b", "board-a")).close()
+    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b", "board-b"))
+    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b"))
+
+
+@pytest.mark.parametrize("board", ["", "board-b"])
+def test_a_moved_directory_forgets_its_former_board(tmp_path: Path, board: str) -> None:
+    with open_directory(tmp_path, machine_id=MachineId("machine-a", "board-a")) as directory:
+        directory.move(MachineId("machine-b", board), 7)
+
+    assert "cloned or moved card" in refusal(tmp_path, machine_id=MachineId("machine-a", "board-a"))
 
 
 def test_a_newer_format_is_refused(data: Path) -> None:

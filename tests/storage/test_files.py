@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, StorageFailed
-from appliance.model import Inheritance, Member, Ownership, Position, ReturnedMember
+from appliance.model import Inheritance, MachineId, Member, Ownership, Position, ReturnedMember
 from appliance.storage import files, layout, lmdb_files
 from appliance.storage.batch import Append, JournalState
 from appliance.storage.directory import DataDirectory, discard, kept_from_others, mark_diverged, page_sizes
@@ -38,7 +38,9 @@ RETURNED = ReturnedMember("old", 5, 6)
 
 
 def open_directory(path, name="pi"):
-    return DataDirectory.open(path, name=name, machine_id="m", founders=[], draw_member_id=lambda: 1)
+    return DataDirectory.open(
+        path, name=name, machine_id=MachineId("m"), founders=[], draw_member_id=lambda: 1
+    )
 
 
 def test_a_file_is_replaced_whole_over_what_a_failed_write_has_left(tmp_path):
@@ -125,7 +127,7 @@ def test_a_renewed_cluster_forgets_the_marks_of_the_old_one_and_remembers_the_la
         mark_diverged(tmp_path, "another log")
         assert directory.diverged_reason == "another log"
         for cluster_id in range(1, 19):
-            directory.renew_cluster(cluster_id, (), 5, machine_id="m", last=Position(9, 2))
+            directory.renew_cluster(cluster_id, (), 5, machine_id=MachineId("m"), last=Position(9, 2))
         for cluster_id in (*range(21, 38), 37):
             directory.outlive(cluster_id)
         directory.remember_reached({2: "b:1", 1: "a:1"})
@@ -225,10 +227,10 @@ def test_the_rings_entries_count_in_the_journals_size_and_the_scrub_misses_a_pag
 @pytest.mark.parametrize(
     ("method", "arguments", "changed"),
     [
-        ("bind", ["n"], {"machine": "n"}),
+        ("bind", [MachineId("n", "b")], {"machine": "n", "board": "b"}),
         (
             "move",
-            ["n", 8],
+            [MachineId("n"), 8],
             {
                 "machine": "n",
                 "cluster_id": 8,
@@ -248,7 +250,7 @@ def test_the_rings_entries_count_in_the_journals_size_and_the_scrub_misses_a_pag
 def test_each_change_of_the_identity_is_stored_and_changes_nothing_else(tmp_path, method, arguments, changed):
     with open_directory(tmp_path) as directory:
         new = directory.identity
-        directory.renew_cluster(7, (), 5, machine_id="m", last=Position(9, 2))
+        directory.renew_cluster(7, (), 5, machine_id=MachineId("m"), last=Position(9, 2))
         directory.outlive(3)
         expected = replace(directory.identity, **changed)
         getattr(directory, method)(*arguments)

@@ -12,6 +12,7 @@ import pytest
 
 import appliance
 from appliance.errors import DataDirectoryRefused
+from appliance.model import MachineId
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.jump import JUMP_MIN
 from appliance.node.recovery.restoring import restore
@@ -28,7 +29,7 @@ def start(path: Path) -> tuple[str, int]:
     """Open the directory as a start does, and return the node's name and the index of its checkpoint."""
     name = stored_name(path) or "old"
     with DataDirectory.open(
-        path, name=name, machine_id="machine", founders=[], draw_member_id=lambda: 7
+        path, name=name, machine_id=MachineId("machine"), founders=[], draw_member_id=lambda: 7
     ) as opened:
         opened.journal.recover()
         return name, opened.store.checkpoint().index % JUMP_MIN

@@ -18,7 +18,7 @@ import pytest
 
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import MIB
-from appliance.model import Entry, HardState, MemberId, PeerMemory
+from appliance.model import Entry, HardState, MachineId, MemberId, PeerMemory
 from appliance.storage import files, layout, lmdb_journal, ring_file, ring_journal
 from appliance.storage.batch import (
     Append,
@@ -60,7 +60,7 @@ class Card:
         self.directory = DataDirectory.open(
             self.path,
             name="a",
-            machine_id="m",
+            machine_id=MachineId("m"),
             founders=["a"],
             draw_member_id=lambda: 1,
             options=StorageOptions(16 * MIB, 16 * MIB),

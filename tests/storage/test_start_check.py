@@ -12,7 +12,7 @@ import pytest
 
 from appliance.errors import CorruptData, DataDirectoryRefused, DiskFull, StorageFailed
 from appliance.limits import KIB, PAGE_BYTES
-from appliance.model import Position
+from appliance.model import MachineId, Position
 from appliance.storage import lmdb_files, lock, recent_commits
 from appliance.storage.batch import Append
 from appliance.storage.directory import DataDirectory, kept_from_others
@@ -275,7 +275,9 @@ def test_a_long_log_of_small_entries_is_checked_only_at_its_end(tmp_path, monkey
 
 
 def open_directory(data):
-    return DataDirectory.open(data, name="a", machine_id="m", founders=["a"], draw_member_id=lambda: 1)
+    return DataDirectory.open(
+        data, name="a", machine_id=MachineId("m"), founders=["a"], draw_member_id=lambda: 1
+    )
 
 
 @pytest.mark.parametrize(

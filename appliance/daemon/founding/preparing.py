@@ -14,7 +14,7 @@ from appliance.config.load import Config
 from appliance.daemon.founding.unused import is_unused, start_anew
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name
-from appliance.model import Member
+from appliance.model import MachineId, Member
 from appliance.replication.status import Problem
 from appliance.security.cluster_secret import is_from_secret, load_authority
 from appliance.security.keyring import Authority, Keyring
@@ -32,7 +32,7 @@ def secret_authority(config: Config) -> Authority | None:
     return load_authority(Path(file), config.runtime_directory) if file else None
 
 
-def give_up_if_expendable(config: Config, machine_id: str) -> None:
+def give_up_if_expendable(config: Config, machine_id: MachineId) -> None:
     """Discard the directory of an unused node that is on another machine, or that its files place in another cluster.
 
     Raises InDoubt, DataDirectoryRefused and ConfigurationError, with nothing changed.
@@ -41,7 +41,7 @@ def give_up_if_expendable(config: Config, machine_id: str) -> None:
         return
     with DataDirectory.open_as_found(config.data, depth_min=CheckDepth.RECENT) as directory:
         identity = directory.identity
-        is_moved = identity.machine != machine_id
+        is_moved = not identity.belongs_to(machine_id)
         if identity.cluster_id:
             if (is_moved or _awaits_founding(config, identity)) and is_unused(directory):
                 secret_authority(config)  # raises before anything is given up

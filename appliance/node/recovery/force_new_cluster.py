@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from appliance.consensus import LogImage
 from appliance.errors import DataDirectoryRefused, InDoubt
 from appliance.limits import REMOVED_MEMBERS_MAX
-from appliance.model import ClusterId, Configuration, Member, MemberId, PeerMemory, Position
+from appliance.model import ClusterId, Configuration, MachineId, Member, MemberId, PeerMemory, Position
 from appliance.replication.identity import Self
 from appliance.replication.opening import first_configuration, open_log
 from appliance.state import StateMachine
@@ -64,7 +64,7 @@ def examine_moved(directory: DataDirectory) -> Holding:
 
 
 def force_new_cluster(
-    directory: DataDirectory, *, draw_cluster_id: Callable[[], int], peer_address: str, machine_id: str
+    directory: DataDirectory, *, draw_cluster_id: Callable[[], int], peer_address: str, machine_id: MachineId
 ) -> Holding:
     """Make the node the only member of a new cluster, durably. Return a summary of its log and members from before.
 

@@ -7,12 +7,12 @@ cluster has grown since (DESIGN.md, "A card in another board"). Runs before the 
 from __future__ import annotations
 
 from appliance.errors import CorruptData, DataDirectoryRefused
-from appliance.model import ClusterId
+from appliance.model import ClusterId, MachineId
 from appliance.node.recovery.force_new_cluster import examine
 from appliance.storage.directory import DataDirectory
 
 
-def adopt_if_alone(directory: DataDirectory, *, machine_id: str, cluster_id: ClusterId) -> bool:
+def adopt_if_alone(directory: DataDirectory, *, machine_id: MachineId, cluster_id: ClusterId) -> bool:
     """Bind the directory to this machine and a new cluster, if its node is the only member. Return whether it is.
 
     Raises StorageFailed.

@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import quote, unquote_to_bytes
 
 from appliance.errors import StorageFailed
+from appliance.model import MachineId
 from appliance.storage.directory import REMOVED_FILE, DataDirectory
 from appliance.storage.identity import Identity, stored_identity
 from appliance.storage.replacement import LOCK_FILE
@@ -25,10 +26,10 @@ def record_location(directory: DataDirectory) -> None:
         directory.remember_location(_location_of(directory.path))
 
 
-def own_member(path: Path, machine_id: str) -> Identity | None:
+def own_member(path: Path, machine_id: MachineId) -> Identity | None:
     """Return the identity in a directory, if that is the original on this machine, and its node was not removed."""
     identity = stored_identity(path)
-    if identity is None or not identity.cluster_id or identity.machine != machine_id:
+    if identity is None or not identity.cluster_id or not identity.belongs_to(machine_id):
         return None
     if (path / REMOVED_FILE).exists() or not (path / LOCK_FILE).exists():
         return None

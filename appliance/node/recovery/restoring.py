@@ -17,7 +17,7 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.errors import CorruptData, DataDirectoryRefused, DiskFull, InDoubt
-from appliance.model import ClusterId, Inheritance, Member, MemberId, Position
+from appliance.model import ClusterId, Inheritance, MachineId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.jump import jump_of, with_revision_ahead
 from appliance.node.recovery.old_data import raise_state, refuse_old_directory
@@ -72,7 +72,7 @@ class NewNode(Struct, frozen=True):
     """
 
     name: str
-    machine_id: str
+    machine_id: MachineId
     peer_address: str
     draw_member_id: Callable[[], int]
     cluster_id_of: Callable[[MemberId], ClusterId]

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from appliance.cli.cluster import backup
 from appliance.host.machine_id import machine_id
-from appliance.model import ClusterId
+from appliance.model import ClusterId, MachineId
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.own_member import own_member, record_location
 from appliance.node.recovery.restoring import give, opened_for_its_owner
@@ -191,7 +191,7 @@ def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over
 def test_only_a_restore_over_the_own_member_with_its_ca_supersedes(restore_over, tmp_path, case):
     data = tmp_path / "data"
     with DataDirectory.open_as_found(data) as directory:
-        directory.bind("other" if case == "other machine" else machine_id())
+        directory.bind(MachineId("other") if case == "other machine" else machine_id())
         if case != "no location":
             record_location(directory)
         if case == "removed":

@@ -23,6 +23,7 @@ from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.records import row_of, spooled_reading
 from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool, scan
 from appliance.ingest.wired.recorder import WiredRecorder
+from appliance.model import MachineId
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.state.operations import delete_series
@@ -284,7 +285,7 @@ async def test_only_the_series_of_the_broker_are_marked_as_made_by_mqtt(source: 
 async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path: Path) -> None:
     def open_directory() -> None:
         DataDirectory.open(
-            tmp_path, name="a", machine_id="m", founders=["a"], draw_member_id=lambda: 1
+            tmp_path, name="a", machine_id=MachineId("m"), founders=["a"], draw_member_id=lambda: 1
         ).close()
 
     open_directory()

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from appliance import features
 from appliance.errors import CorruptData, DataDirectoryRefused
-from appliance.model import ClusterId, Member, MemberId, Position, ValueType
+from appliance.model import ClusterId, MachineId, Member, MemberId, Position, ValueType
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.jump import JUMP_MIN
 from appliance.node.recovery.restoring import NewNode, restore
@@ -93,7 +93,7 @@ def read(data: bytes) -> list[Record]:
 
 def a_node(name: str = "new") -> NewNode:
     return NewNode(
-        name, "machine", "new:7441", lambda: 9, lambda member: ClusterId(member + 1), lambda *_: ""
+        name, MachineId("machine"), "new:7441", lambda: 9, lambda member: ClusterId(member + 1), lambda *_: ""
     )
 
 
@@ -156,7 +156,7 @@ def test_a_restored_directory_is_a_new_cluster_of_one_with_the_old_content(tmp_p
     restored = restore(BackupReader(io.BytesIO(a_backup(store))), tmp_path / "data", a_node(), set_aside=None)
     assert restored.cluster_id == 10
     with DataDirectory.open(
-        tmp_path / "data", name="new", machine_id="machine", founders=[], draw_member_id=lambda: 1
+        tmp_path / "data", name="new", machine_id=MachineId("machine"), founders=[], draw_member_id=lambda: 1
     ) as directory:
         assert (directory.identity.member_id, directory.identity.cluster_id) == (9, 10)
         assert (
@@ -181,7 +181,11 @@ def test_a_restored_cluster_knows_its_alarms_but_sends_no_message_that_waited(tm
     assert restored.alarm_targets == (PHONE,)
     with (
         DataDirectory.open(
-            tmp_path / "data", name="new", machine_id="machine", founders=[], draw_member_id=lambda: 1
+            tmp_path / "data",
+            name="new",
+            machine_id=MachineId("machine"),
+            founders=[],
+            draw_member_id=lambda: 1,
         ) as directory,
         directory.store.snapshot() as reader,
     ):
@@ -202,7 +206,11 @@ def test_a_restored_broker_has_its_retained_messages_and_sessions_but_no_queues_
     restore(BackupReader(io.BytesIO(a_backup(store))), tmp_path / "data", a_node(), set_aside=None)
     with (
         DataDirectory.open(
-            tmp_path / "data", name="new", machine_id="machine", founders=[], draw_member_id=lambda: 1
+            tmp_path / "data",
+            name="new",
+            machine_id=MachineId("machine"),
+            founders=[],
+            draw_member_id=lambda: 1,
         ) as directory,
         directory.store.snapshot() as reader,
     ):
@@ -239,7 +247,7 @@ def test_a_directory_in_use_is_left_alone_unless_it_may_be_set_aside(tmp_path: P
 def test_the_directory_of_a_running_node_is_not_set_aside(tmp_path: Path) -> None:
     data, place = a_backup(a_state()[1]), tmp_path / "data"
     running = DataDirectory.open(
-        place, name="old", machine_id="machine", founders=[], draw_member_id=lambda: 7
+        place, name="old", machine_id=MachineId("machine"), founders=[], draw_member_id=lambda: 7
     )
     with (
         running,
@@ -253,12 +261,16 @@ def test_the_directory_of_a_running_node_is_not_set_aside(tmp_path: Path) -> Non
 
 def test_no_node_starts_in_a_directory_that_is_about_to_be_set_aside(tmp_path: Path) -> None:
     place = tmp_path / "data"
-    DataDirectory.open(place, name="old", machine_id="machine", founders=[], draw_member_id=lambda: 7).close()
+    DataDirectory.open(
+        place, name="old", machine_id=MachineId("machine"), founders=[], draw_member_id=lambda: 7
+    ).close()
     refusals: list[str] = []
 
     def draw_member_id() -> int:
         with pytest.raises(DataDirectoryRefused) as refused:
-            DataDirectory.open(place, name="old", machine_id="machine", founders=[], draw_member_id=lambda: 7)
+            DataDirectory.open(
+                place, name="old", machine_id=MachineId("machine"), founders=[], draw_member_id=lambda: 7
+            )
         refusals.append(str(refused.value))
         return 9
 

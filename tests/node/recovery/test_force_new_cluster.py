@@ -9,7 +9,7 @@ import pytest
 
 from appliance.consensus import LogImage
 from appliance.errors import DataDirectoryRefused
-from appliance.model import NO_OP, ClusterId, Entry, HardState, Member, MemberId
+from appliance.model import NO_OP, ClusterId, Entry, HardState, MachineId, Member, MemberId
 from appliance.node.recovery import force_new_cluster
 from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.replication.writes.next_entry import NextEntry
@@ -35,7 +35,7 @@ def open_directory(tmp_path: Path) -> DataDirectory:
     return DataDirectory.open(
         tmp_path / "data",
         name="a",
-        machine_id="m1",
+        machine_id=MachineId("m1"),
         founders=("a", "b", "c"),
         draw_member_id=lambda: FOUNDERS[0].member_id,
     )
@@ -67,7 +67,10 @@ def make_founder(tmp_path: Path, *, has_log: bool = True) -> None:
 def force(tmp_path: Path, cluster_id: ClusterId) -> force_new_cluster.Holding:
     with open_directory(tmp_path) as directory:
         return force_new_cluster.force_new_cluster(
-            directory, draw_cluster_id=lambda: cluster_id, peer_address="10.0.0.1:7441", machine_id="m1"
+            directory,
+            draw_cluster_id=lambda: cluster_id,
+            peer_address="10.0.0.1:7441",
+            machine_id=MachineId("m1"),
         )
 
 
@@ -157,7 +160,7 @@ def test_the_only_member_goes_on_in_another_board_unless_it_was_put_out(
     with DataDirectory.open_as_found(tmp_path / "data") as directory:
         if mark is not None:
             mark(directory, "a reason")
-        assert adopt_if_alone(directory, machine_id="m2", cluster_id=NEW) == (mark is None)
+        assert adopt_if_alone(directory, machine_id=MachineId("m2"), cluster_id=NEW) == (mark is None)
         identity = directory.identity
     assert (identity.machine, identity.cluster_id) == (("m1", HALF) if mark else ("m2", NEW))
     assert identity.superseded == (OLD,)

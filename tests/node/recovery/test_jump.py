@@ -7,6 +7,7 @@ import io
 
 import pytest
 
+from appliance.model import MachineId
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.force_new_cluster import examine
 from appliance.node.recovery.jump import JUMP_MIN, jump_ahead, jump_of
@@ -98,6 +99,6 @@ def test_a_log_with_other_voters_does_not_jump(tmp_path):
     make_founder(tmp_path)
     with open_directory(tmp_path) as directory:
         last = examine(directory).last
-        directory.renew_cluster(NEW, directory.identity.members[:1], 2, machine_id="m1", last=last)
+        directory.renew_cluster(NEW, directory.identity.members[:1], 2, machine_id=MachineId("m1"), last=last)
         jump_ahead(directory, now_ns=0)
         assert (examine(directory).last, directory.identity.is_jump_pending) == (last, True)

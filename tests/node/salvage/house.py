@@ -10,7 +10,7 @@ import numpy as np
 from msgspec import Struct
 
 from appliance import features
-from appliance.model import REGULAR, ClusterId, HardState, Member, MemberId, Position
+from appliance.model import REGULAR, ClusterId, HardState, MachineId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.state import StateMachine, StateOptions
@@ -43,7 +43,7 @@ class House:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.directory = DataDirectory.open(
-            path, name="pi", machine_id="m", founders=["pi"], draw_member_id=lambda: 1
+            path, name="pi", machine_id=MachineId("m"), founders=["pi"], draw_member_id=lambda: 1
         )
         self.directory.set_cluster(ClusterId(7), MEMBERS)
         self.directory.journal.allow_ring()

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from appliance import features
 from appliance.errors import ApplyFailed, DataDirectoryRefused
 from appliance.limits import PAGE_BYTES
+from appliance.model import MachineId
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.node.salvage.backup import Losses, salvage_directory
 from appliance.node.salvage.replay import Replay
@@ -275,7 +276,9 @@ def test_only_a_salvage_skips_entries_whose_apply_raises(original, data, monkeyp
 
     monkeypatch.setattr(ReadingWrites, "store", store_and_fail)
     monkeypatch.setattr(SmallWrites, "decode", lambda *_: None)
-    directory = DataDirectory.open(data, name="pi", machine_id="m", founders=["pi"], draw_member_id=lambda: 1)
+    directory = DataDirectory.open(
+        data, name="pi", machine_id=MachineId("m"), founders=["pi"], draw_member_id=lambda: 1
+    )
     with closing(directory), pytest.raises(ApplyFailed, match=f"entry {last - 9} .*KeyError.*--salvage"):
         list(backup_of_directory(directory, wall_ns=1))
     if is_store_damaged:

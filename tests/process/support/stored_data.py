@@ -30,7 +30,6 @@ from typing import Any, Final
 
 import grpc
 import pytest
-from msgspec.structs import replace
 
 from appliance import features
 from appliance.host.machine_id import machine_id
@@ -168,7 +167,7 @@ class Stored:
         self._answers = json.loads((folder / "answers.json").read_text())
         self.level: int = self._answers["level"]
         for file in folder.glob("*/identity"):
-            identity = replace(decode_identity(file.read_bytes()), machine=machine_id())
+            identity = decode_identity(file.read_bytes()).bound_to(machine_id())
             file.write_bytes(encode_identity(identity))
 
     @property

@@ -23,7 +23,7 @@ from starlette.routing import Route
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.influxql.handler import Queries
 from appliance.ingest.http.tokens import authorization_of
-from appliance.model import ClusterId
+from appliance.model import ClusterId, MachineId
 from appliance.names.policies import Policy, RollUp
 from appliance.node.access.access import Access
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
@@ -295,7 +295,7 @@ def check_snapshot_and_backup(store: Store, model: Model, folder: Path) -> None:
     restore(
         backup,
         folder,
-        NewNode("new", "machine", "127.0.0.1:1", lambda: 7, ClusterId, lambda *_: ""),
+        NewNode("new", MachineId("machine"), "127.0.0.1:1", lambda: 7, ClusterId, lambda *_: ""),
         set_aside=None,
     )
     with DataDirectory.open_as_found(folder) as directory:

@@ -1,7 +1,7 @@
 """The previous release reads whatever this version writes, so that an update can be undone.
 
 A failure here means that a node which has gone back would refuse its data, or diverge. Do not change these figures to
-mend it: a new level or format needs a way to hold it back (ARCHITECTURE.md). script/check upgrade runs the real release.
+mend it: a new level or format needs a way to hold it back (ARCHITECTURE.md). script/check upgrade runs that release.
 """
 
 from __future__ import annotations
