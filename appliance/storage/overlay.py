@@ -6,6 +6,7 @@ Invariant: the store is not written, and an overlay never changes. It shows what
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from typing import Self
 
@@ -32,6 +33,7 @@ class Overlay:
         self._position = position
         self._changes = changes
         self._deleted_prefixes = deleted_prefixes
+        self._puts: dict[str, list[tuple[bytes, bytes]]] = {}
 
     @classmethod
     def over(cls, base: StoreReader) -> Overlay:
@@ -72,12 +74,19 @@ class Overlay:
     ) -> Iterator[tuple[bytes, bytes]]:
         stored = () if self._base is None else self._base.scan(table, start, stop)
         kept = (pair for pair in stored if self._is_unchanged(table, pair[0]))
-        put = sorted(
-            (key, value)
-            for (name, key), value in self._changes.items()
-            if name == table and value is not None and start <= key and (stop is None or key < stop)
-        )
-        return iter(heapq.merge(kept, put))
+        puts = self._sorted_puts(table)
+        end = len(puts) if stop is None else bisect_left(puts, (stop,))
+        return iter(heapq.merge(kept, puts[bisect_left(puts, (start,)) : end]))
+
+    def _sorted_puts(self, table: str) -> list[tuple[bytes, bytes]]:
+        """Return a table's new keys and values. They are sorted once, since a caller may scan for each series."""
+        if table not in self._puts:
+            self._puts[table] = sorted(
+                (key, value)
+                for (name, key), value in self._changes.items()
+                if name == table and value is not None
+            )
+        return self._puts[table]
 
     def scan_scattered(self, table: str, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self.scan(table, start, stop)

@@ -33,6 +33,7 @@ from appliance.host.filesystem import FAT_ADVICE, file_bytes_max
 from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import ClusterId, MemberId, Ownership, hex_id
+from appliance.node.recovery.backup_check import check_backup
 from appliance.node.recovery.backup_file import BLOCK_BYTES_MAX, BackupReader
 from appliance.node.recovery.own_member import own_member
 from appliance.node.recovery.restore_room import check_room
@@ -251,7 +252,7 @@ def restore_command(
         backup_bytes = file.stat().st_size if file.is_file() else None
         if check:
             with byte_progress("checking", backup_bytes) as count_read:
-                tables = Counter(table for table, _, _ in reader.records(count_read=count_read))
+                tables = check_backup(reader, count_read)
             _print_summary(reader, tables, output, file=click.format_filename(file))
             return
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})

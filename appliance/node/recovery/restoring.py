@@ -185,8 +185,8 @@ def _build(
         spool = RestoredSpool(building, header.cluster_id, cluster_id)
         installer = directory.store.begin_install(position)
         with progress("restoring", backup_bytes) as count_read:
-            records = with_revision_ahead(backup.records(spool.add, count_read), jump)
-            installer.add(restored_records(_noting_members(records, old_members.append)))
+            records = backup.records(spool.add, count_read)
+            installer.add(records_for_new_cluster(records, jump, old_members.append))
         spool.flush()
         opened_address = node.write_keyring(building, any(map(_is_reachable, old_members)))
         members = (Member(member_id, node.name, 1, opened_address or node.peer_address),)
@@ -239,6 +239,13 @@ def _read_back(directory: DataDirectory, installer: LmdbInstaller, progress: Pro
         )
     with directory.store.snapshot() as reader:
         return StateMachine.restore(reader)
+
+
+def records_for_new_cluster(
+    records: Iterable[Record], jump: int, note_member: Callable[[Member], None]
+) -> Iterator[Record]:
+    """Yield a backup's records as a restore writes them. note_member: gets each member of the old cluster."""
+    return restored_records(_noting_members(with_revision_ahead(records, jump), note_member))
 
 
 def restored_records(records: Iterable[Record]) -> Iterator[Record]:
