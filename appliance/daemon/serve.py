@@ -21,7 +21,7 @@ import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 
 from appliance.api.server import UNIX_PREFIX, ClientServer
@@ -69,7 +69,6 @@ from appliance.errors import (
     InDoubt,
     OnOtherMachine,
     RaftberryError,
-    StorageFailed,
     WrittenByNewer,
 )
 from appliance.forward.auto.keeper import ForwardingKeeper
@@ -302,19 +301,14 @@ async def _serving(
 
 def _open_own(lifecycle: Lifecycle, config: Config) -> DataDirectory:
     """Open the data directory of this machine. Raises OnOtherMachine, InDoubt and DataDirectoryRefused."""
-    machine = machine_id()
     directory = DataDirectory.open(
         config.data,
         name=config.node.name,
-        machine_id=machine,
+        machine_id=machine_id(),
         founders=config.fixed_founders,
         draw_member_id=lambda: lifecycle.rng.getrandbits(64) or 1,
         options=map_sizes(config),
     )
-    # The next root needs the board, and an earlier release on this root needs the system. A full disk must not keep
-    # the node from starting.
-    with suppress(StorageFailed):
-        directory.bind(machine)
     intent = read_intent(config.data)
     if intent is not None and intent.is_moved:
         # The card is back in its board, or may vote in this one.

@@ -25,14 +25,21 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from appliance.errors import CorruptData, DataDirectoryRefused, DiskFull, InDoubt, OnOtherMachine
+from appliance.errors import (
+    CorruptData,
+    DataDirectoryRefused,
+    DiskFull,
+    InDoubt,
+    OnOtherMachine,
+    StorageFailed,
+)
 from appliance.limits import SUPERSEDED_MAX
 from appliance.model import (
     ClusterId,
@@ -157,7 +164,12 @@ class DataDirectory:
         except BaseException:
             lock.release()
             raise
-        return cls(directory, lock=lock, identity=identity, options=options)
+        opened = cls(directory, lock=lock, identity=identity, options=options)
+        # The next root needs the board, and an earlier release on this root needs the system. A full disk must not
+        # keep the node from starting.
+        with suppress(StorageFailed):
+            opened.bind(machine_id)
+        return opened
 
     @classmethod
     def open_as_found(

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from appliance.model import MachineId
 from appliance.host import machine_id as machine
 from appliance.host import notify
 from appliance.host.machine_id import board_serial, machine_id, present_host
 from appliance.host.notify import Notifier, from_environment
 from appliance.host.sensors import read_sensors
+from appliance.model import MachineId
 
 
 def make_root(root: Path, *, machine: str = "", serial: str = "") -> Path:
@@ -49,9 +49,16 @@ def test_a_placeholder_is_no_serial_number(tmp_path: Path, serial: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("serial", "system"), [("10000000aaaa", "df4f59219ea07eb3de3be5cc783da346"), ("0000000000000000", "422c92471c3197311bb3ffbc7f5e17ac"), ("", "fd79fb5f1eb05eb805f2078a7a42f75a")]
+    ("serial", "system"),
+    [
+        ("10000000aaaa", "df4f59219ea07eb3de3be5cc783da346"),
+        ("0000000000000000", "422c92471c3197311bb3ffbc7f5e17ac"),
+        ("", "fd79fb5f1eb05eb805f2078a7a42f75a"),
+    ],
 )
-def test_the_system_has_the_hash_that_earlier_releases_compare(tmp_path: Path, serial: str, system: str) -> None:
+def test_the_system_has_the_hash_that_earlier_releases_compare(
+    tmp_path: Path, serial: str, system: str
+) -> None:
     assert machine_id(make_root(tmp_path, machine="abc", serial=serial)).system == system
 
 

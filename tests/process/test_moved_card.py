@@ -33,7 +33,9 @@ def change_board(node: Node) -> None:
     """Let the node's board die, and prepare its card to start in another, at another address."""
     node.kill()
     file = node.data / IDENTITY_FILE
-    file.write_bytes(encode_identity(replace(decode_identity(file.read_bytes()), machine="another", board="")))
+    file.write_bytes(
+        encode_identity(replace(decode_identity(file.read_bytes()), machine="another", board=""))
+    )
     node.peer_address = free_address()
 
 

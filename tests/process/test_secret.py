@@ -235,7 +235,9 @@ def test_a_clone_of_a_used_image_is_told_how_to_join(make_cluster, machine: str)
     file = second.data / IDENTITY_FILE
     identity = decode_identity(file.read_bytes())
     file.write_bytes(
-        encode_identity(replace(identity, name="n2", founders=("n2",), machine=machine or identity.machine, board=""))
+        encode_identity(
+            replace(identity, name="n2", founders=("n2",), machine=machine or identity.machine, board="")
+        )
     )
     cluster.start()
     invite = first.invite()

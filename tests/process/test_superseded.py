@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from appliance.model import MachineId
 from appliance.cli.cluster import own_service
 from appliance.cli.main import run
 from appliance.config.load import load
 from appliance.host import service
+from appliance.model import MachineId
 from appliance.node.recovery.force_new_cluster import force_new_cluster
 from appliance.node.recovery.jump import JUMP_MIN
 from appliance.storage.batch import SetHardState

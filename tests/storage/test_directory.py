@@ -8,11 +8,12 @@ import stat
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
+from appliance.errors import CorruptData, DataDirectoryRefused, DiskFull, InDoubt
 from appliance.model import ClusterId, Configuration, MachineId, Member, MemberId, Position
 from appliance.storage.batch import Append
 from appliance.storage.directory import (
@@ -159,12 +160,20 @@ def test_another_node_machine_or_cluster_is_refused(
 
 def test_a_directory_opens_under_a_new_system_only_on_its_own_board(data: Path) -> None:
     assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b", "board-a"))
-    with open_directory(data) as directory:
-        directory.bind(MachineId("machine-a", "board-a"))
+    open_directory(data, machine_id=MachineId("machine-a", "board-a")).close()
 
     open_directory(data, machine_id=MachineId("machine-b", "board-a")).close()
     assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b", "board-b"))
     assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b"))
+
+
+def test_a_full_disk_does_not_keep_a_directory_from_opening_under_a_new_system(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_directory(tmp_path, machine_id=MachineId("machine-a", "board-a")).close()
+    monkeypatch.setattr("appliance.storage.directory.write_file", Mock(side_effect=DiskFull("full")))
+
+    open_directory(tmp_path, machine_id=MachineId("machine-b", "board-a")).close()
 
 
 @pytest.mark.parametrize("board", ["", "board-b"])
