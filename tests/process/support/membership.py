@@ -12,7 +12,7 @@ from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Configuration, Member, MemberId
 from appliance.storage.directory import DataDirectory
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.process.support.nodes import Cluster, Node, raftberry, wait_for
+from tests.process.support.nodes import THIS_TREE, Cluster, Node, Program, raftberry, wait_for
 
 CALL_TIMEOUT_S = 60.0
 
@@ -82,10 +82,10 @@ def wait_rebuilt(node: Node, old_id: str) -> cluster_pb2.GetStatusResponse:
 
 
 @contextmanager
-def restored(backup: Path, data: Path, name: str = "n9") -> Iterator[Node]:
+def restored(backup: Path, data: Path, name: str = "n9", *, program: Program = THIS_TREE) -> Iterator[Node]:
     """Restore a backup, and serve it as a cluster of one."""
-    raftberry("restore", str(backup), "--data", str(data), "--name", name)
-    with Node(name, data) as node:
+    raftberry("restore", str(backup), "--data", str(data), "--name", name, program=program)
+    with Node(name, data, program=program) as node:
         node.serve()
         yield node
 

@@ -1,9 +1,9 @@
 """What a release has stored opens in this version, directly or by a migration, and gives the answers that it gave.
 
-`python -m tests.process.support.stored_data TREE EARLIER PREVIOUS [ARCHIVE]` lets the version in the source tree TREE
-store data, and checks it. EARLIER and PREVIOUS are the trees of the two last releases, which migrate it. script/check
-upgrade runs this. With ARCHIVE it only records the data, as tests/data/stored-*.tar.xz have it for
-tests/process/test_stored_data.py.
+`python -m tests.process.support.stored_data TREE EARLIER OLDEST [ARCHIVE]` lets the version in the source tree TREE
+store data, and checks it. OLDEST is the tree of the oldest release that upgrades directly, and EARLIER that of the one
+before. They migrate older data. script/check upgrade runs this. With ARCHIVE it only records the data, as
+tests/data/stored-*.tar.xz have it for tests/process/test_stored_data.py.
 
 An archive has a backup, the release's answers, and these data directories:
 
@@ -161,8 +161,10 @@ def _migrate(node: Node, releases: list[Program]) -> None:
 class Stored:
     """An unpacked archive. A check uses up the directory that it names, unless that is refused or salvaged."""
 
-    def __init__(self, archive: Path, folder: Path) -> None:
+    def __init__(self, archive: Path, folder: Path, *, program: Program = THIS_TREE) -> None:
+        """program: the version that opens, salvages and restores the data."""
         unpack(archive, folder)
+        self._program = program
         self.folder = folder
         self._answers = json.loads((folder / "answers.json").read_text())
         self.level: int = self._answers["level"]
@@ -214,7 +216,7 @@ class Stored:
         return kinds
 
     def check_opens(self, name: str) -> None:
-        with Node(NAME, self.folder / name) as node:
+        with Node(NAME, self.folder / name, program=self._program) as node:
             node.serve()
             self.check_content(node, name)
             self._check_watch(node, name)
@@ -253,15 +255,15 @@ class Stored:
     def check_salvage(self, name: str) -> None:
         data, file = self.folder / name, self.folder / f"{name}.backup"
         before = _digests(data)
-        said = raftberry("backup", "--data", str(data), "--salvage", str(file)).stderr
+        said = raftberry("backup", "--data", str(data), "--salvage", str(file), program=self._program).stderr
         assert "nothing is missing" in said, said
         assert _digests(data) == before
-        with restored(file, self.folder / f"{name}-salvaged", NAME) as node:
+        with restored(file, self.folder / f"{name}-salvaged", NAME, program=self._program) as node:
             self.check_content(node, name)
             self._check_holders(node, name)
 
     def check_backup(self) -> None:
-        with restored(self.folder / "backup", self.folder / "restored", NAME) as node:
+        with restored(self.folder / "backup", self.folder / "restored", NAME, program=self._program) as node:
             # Before the node has written a checkpoint of its own.
             node.kill()
             node.serve()

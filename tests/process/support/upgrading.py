@@ -87,10 +87,15 @@ def upgrade_under_load(
 
 
 def _upgrade(cluster: Cluster, node: Node, program: Program, writers: list[Writer]) -> str:
-    """Upgrade one node, downgrade it and upgrade it again. Then let each version lead, and kill a node meanwhile."""
+    """Kill and upgrade one node, downgrade it and upgrade it again. Then let each version lead, and kill a node."""
     old = node.program
     node.checkpoint()
-    change_program(cluster, node, program)
+    wait_more(writers, f"before {node.name} is killed")
+    # An update of the whole root may follow a power cut.
+    node.kill()
+    node.program = program
+    node.start()
+    cluster.wait_following(node)
     waiting = [one for one in cluster.nodes if one.program == old]
     if waiting:
         # While one node still runs the old version, every node may return to it: with a checkpoint of the new

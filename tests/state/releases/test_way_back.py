@@ -7,15 +7,20 @@ mend it: a new level or format needs a way to hold it back (ARCHITECTURE.md). sc
 from __future__ import annotations
 
 import hashlib
+import json
+import lzma
 import re
 from pathlib import Path
 
+import msgspec
 import pytest
 from google.protobuf.descriptor import Descriptor
 
-from appliance import features
+from appliance import __version__, features
+from appliance.config.load import SECTIONS
 from appliance.storage.store import TABLES
 from raftberry.internal.v1.command_pb2 import Command
+from tests.packaging.test_package import prerm
 from tests.state.releases.histories import subjects_of
 from tests.state.releases.record import check_lines
 from tests.state.releases.recordings import FOLDER, recorded
@@ -95,8 +100,34 @@ def test_a_cluster_of_the_release_before_the_previous_one_upgrades_directly() ->
     assert features.OLDEST == LEVEL - 1
 
 
-def test_the_package_and_the_installer_allow_the_previous_release() -> None:
-    assert (ROOT / "packaging/debian/format-since").read_text() == f"{PREVIOUS}\n"
+@pytest.mark.parametrize(("release", "status"), [(PREVIOUS, 0), ("0.9.0", 1)])
+def test_the_package_allows_no_older_release_than_the_previous_one(
+    tmp_path: Path, release: str, status: int
+) -> None:
+    """script/install reads the same file."""
+    since = (ROOT / "packaging/debian/format-since").read_text().strip()
+
+    assert (
+        prerm(tmp_path, version=__version__, format_since=since, arguments=("upgrade", release))[0] == status
+    )
+
+
+def test_no_shipped_file_sets_a_new_key_and_the_guide_says_to_remove_it() -> None:
+    """The previous release does not start with a key that it does not know."""
+    known = json.loads(lzma.decompress((ROOT / f"tests/data/surfaces/{PREVIOUS}.json.xz").read_bytes()))
+    new_keys = [
+        field.encode_name
+        for section, kind in SECTIONS.items()
+        for field in msgspec.structs.fields(kind)
+        if [section, field.encode_name, "exists"] not in known
+    ]
+    shipped = [path for path in (*ROOT.glob("*.y*ml"), *ROOT.glob("packaging/**/*")) if path.is_file()]
+    texts = {path: path.read_text("utf-8", "replace") for path in shipped if path.parent.name != "man"}
+
+    for key in new_keys:
+        setting = re.compile(rf"^[^#\n]*{key}\s*[=:]", re.MULTILINE | re.IGNORECASE)
+        assert [path for path, text in texts.items() if setting.search(text)] == []
+        assert f"`{key}`" in (ROOT / "docs/run/upgrade.md").read_text().partition("## Going back")[2]
 
 
 def test_no_format_has_a_new_version() -> None:
