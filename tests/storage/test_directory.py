@@ -163,8 +163,8 @@ def test_a_directory_opens_under_a_new_system_only_on_its_own_board(data: Path) 
     open_directory(data, machine_id=MachineId("machine-a", "board-a")).close()
 
     open_directory(data, machine_id=MachineId("machine-b", "board-a")).close()
-    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b", "board-b"))
-    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-b"))
+    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-c", "board-b"))
+    assert "cloned or moved card" in refusal(data, machine_id=MachineId("machine-c"))
 
 
 def test_a_full_disk_does_not_keep_a_directory_from_opening_under_a_new_system(
