@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from appliance.api.alarms.options import alarm_options
 from appliance.cli.cluster.auto_backup import backup_options
-from appliance.cli.cluster.token import token_options
 from appliance.cli.connecting import pass_connection
 from appliance.cli.data.alarm_target import target_options
 from appliance.cli.data.auto_forward import receiver_options
@@ -33,6 +32,7 @@ from appliance.cli.mqtt.source import source_options
 from appliance.names.globs import join_globs
 from appliance.names.policy_options import policy_options
 from appliance.names.roll_ups import is_roll_up
+from appliance.node.access.token_options import token_options
 from appliance.rpc import methods
 from appliance.rpc.methods import Method, Request, Response
 from appliance.util.options import Options, option_words

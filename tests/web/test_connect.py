@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+import shlex
 import socket
 
 import grpc
+import httpx
 import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
 from playwright.sync_api import expect
@@ -13,7 +15,7 @@ from playwright.sync_api import expect
 from appliance.node.status.arrival_colours import RED_NS, set_colours
 from raftberry.v1 import cluster_pb2, reading_pb2, reading_pb2_grpc
 from tests.process.support.mqtt import Device
-from tests.process.support.nodes import free_port, wait_for
+from tests.process.support.nodes import Node, free_port, wait_for
 from tests.system.browser.connect import mosquitto, row, shown
 from tests.system.browser.tour import press
 from tests.web.shared_page import call, go, write
@@ -48,14 +50,14 @@ def expect_facts(found, *, good=(), bad=(), grey=()) -> None:
         expect(found.locator(f".pill{look}")).to_have_text(list(verdicts))
 
 
-def pass_ten_minutes(page) -> None:
+def pass_ten_minutes(page, revoked=()) -> None:
     """Let the page get the node's record with the colours that it will have in ten minutes."""
 
     def later(request) -> None:
         response = ParseDict(request.fetch().json(), cluster_pb2.ListArrivalsResponse())
         for report in response.nodes:
             report.time_unix_nano += RED_NS
-        set_colours(response.nodes)
+        set_colours(response.nodes, lambda sender: sender.name in revoked)
         request.fulfill(
             json=MessageToDict(
                 response, always_print_fields_with_no_presence=True, preserving_proto_field_name=True
@@ -144,6 +146,43 @@ def test_milliseconds_by_grpc_turn_the_row_of_their_token_red(tour, page):
     refused = sender(page, "milliseconds")
     expect_facts(refused, bad=["Unreadable"], grey=["Arrived"])
     expect(refused.locator("> strong")).to_have_text("logger")
+
+
+def test_the_advised_token_writes_what_the_old_one_did(tour, tmp_path):
+    with Node("locked", tmp_path / "locked", settings={"RAFTBERRY_SECURITY__REQUIRE_TOKENS": "true"}) as node:
+        node.serve()
+
+        def run(*words: str) -> str:
+            return node.command(*words, "-e", node.socket).stdout
+
+        def status_of(made: str, sensor: str) -> int:
+            address = f"http://{node.web_address}/write?p={re.search(r'rbt1_[-A-Za-z0-9_]+', made)[0]}"
+            return httpx.post(address, content=f"open,sensor={sensor} value=1", trust_env=False).status_code
+
+        old = run("token", "create", "porch", "--write", "porch/*")
+        assert [status_of(old, sensor) for sensor in ("porch", "gate")] == [204, 403]
+        secret = re.search(r"#/?login=\S+", run("login"))[0]
+        with tour.page(f"http://{node.web_address}/{secret}", troubles_allowed=True) as page:
+            page.locator("#logout:not([hidden])").wait_for(state="attached")
+            go(page, "#/connect")
+            refused = sender(page, "Not allowed")
+            expect(refused).to_contain_text("this command makes one that may")
+            new = run(*shlex.split(refused.locator("code").inner_text())[2:])
+            run("token", "revoke", "porch")
+            expect_facts(refused, bad=["Not allowed"], grey=["Arrived"])
+            pass_ten_minutes(page, revoked=["porch"])
+            expect_facts(refused, good=["Arrived"], grey=["Not allowed"])
+        assert [status_of(new, sensor) for sensor in ("porch", "gate", "shed")] == [204, 204, 403]
+
+
+def test_a_reply_in_text_leaves_its_device_green(tour, page, broker):
+    user = {"user": {"name": "tasmota"}, "password": "aHVzaA=="}
+    call(page, "MqttService/SetMqttUsers", users=[user])
+    go(page, "#/connect")
+    with Device(broker, "lamp", login=("tasmota", PASSWORD)) as device:
+        device.publish("tele/lamp/SENSOR", '{"ENERGY":{"Power":5}}')
+        device.publish("stat/lamp/RESULT", '{"Command":"Unknown"}')
+        expect_facts(sender(page, "lamp ·"), good=["Arrived"], grey=["Skipped"])
 
 
 def test_the_guide_for_grpc_shows_its_example_which_sends_no_token_without_tls(tour, page):

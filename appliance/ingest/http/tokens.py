@@ -9,6 +9,7 @@ from typing import Literal, Protocol
 
 from appliance.errors import PermissionDenied, Unauthenticated
 from appliance.node.access.access import Caller, TokenCaller
+from appliance.node.access.token_options import advised_token
 from appliance.node.interfaces import Authorizer
 from appliance.util.shell import shell_command
 from raftberry.internal.v1.command_pb2 import CreateToken
@@ -47,8 +48,9 @@ class HttpAccess:
 def check_may_write(caller: Caller) -> None:
     """Raise PermissionDenied if the caller may write no series at all. Programs test a token with an empty write."""
     if isinstance(caller, TokenCaller) and not caller.record.write:
+        command = advised_token(caller.record, "--write", "*")
         raise PermissionDenied(
-            f"token {caller.name} may not write: it has no --write; {_how_to_get('write')}"
+            f"token {caller.name} may not write: it has no --write; on a node, {command} makes one that may write all"
         )
 
 

@@ -22,6 +22,7 @@ from appliance.names.spelling import spellings
 from appliance.names.twins import original_of
 from appliance.node.access.lock_tokens import PREFIX as LOCK_PREFIX
 from appliance.node.access.lock_tokens import LockTokens
+from appliance.node.access.token_options import advised_token
 from appliance.node.access.tokens import hash_bearer
 from appliance.state.access import AccessTable
 from appliance.times.clock import Clock
@@ -173,7 +174,7 @@ class TokenCaller:
         if not self.record.operator:
             raise PermissionDenied(
                 f"{what} needs the operator's right, token {self.name} does not have it; "
-                "`sudo raftberry token create NAME --operator` makes one that has"
+                f"{advised_token(self.record, '--operator')} makes one that has"
             )
 
     def check_write(self, sensor: str, metric: str) -> None:
@@ -204,7 +205,7 @@ class TokenCaller:
         has = " ".join(f"{option} {glob!r}" for glob in globs) or f"no {option}"
         return PermissionDenied(
             f"token {self.name} may not {what}: it has {has}; "
-            f"`{shell_command('sudo raftberry token create NAME', options=[option, wanted])}` makes one that may"
+            f"{advised_token(self.record, option, wanted)} makes one that may"
         )
 
 
@@ -269,6 +270,7 @@ class Access:
         if not is_mute:
             caller.check_operator(what)
         elif not (caller.record.mute or caller.record.operator):
+            command = advised_token(caller.record, *(("--mute",) if caller.record.read else rights))
             raise PermissionDenied(
                 f"{what} needs the right to mute, token {caller.name} does not have it; {command} makes one that has"
             )

@@ -6,11 +6,12 @@ It reads the reports of all nodes, because a sender that one node refused may st
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import StrEnum, auto
 from typing import Final, cast
 
 from appliance.node.status.arrivals import Reason, Sender, Way
+from appliance.state import StateMachine
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import cluster_pb2
 
@@ -45,8 +46,15 @@ class _Successes:
         return max(self._last_ns[sender], self._newest_client_ns[sender.with_any_client_id()])
 
 
-def set_colours(reports: Sequence[cluster_pb2.NodeArrivals]) -> None:
-    """Make each refusal red for RED_NS and until its sender stores again, and each other writer green."""
+def is_revoked(state: StateMachine, sender: Sender) -> bool:
+    """Return whether the token or the MQTT user of a sender is gone, so that it can never store again."""
+    if not sender.name or sender.way == Way.SOURCE:
+        return False
+    return sender.name not in (state.settings.users if sender.way == Way.BROKER else state.access.tokens)
+
+
+def set_colours(reports: Sequence[cluster_pb2.NodeArrivals], is_gone: Callable[[Sender], bool]) -> None:
+    """Make each refusal red for RED_NS and until its sender stores again or is gone, and each other writer green."""
     stored, admitted = _Successes(), _Successes()
     arrivals = [arrival for report in reports for arrival in report.arrivals]
     for arrival in arrivals:
@@ -59,7 +67,8 @@ def set_colours(reports: Sequence[cluster_pb2.NodeArrivals]) -> None:
             sender = _sender_of(refusal.sender)
             success_ns = (admitted if refusal.reason in _AT_LOGIN else stored).last_ns(sender)
             is_recent = report.time_unix_nano - refusal.last_unix_nano < RED_NS
-            is_red = refusal.reason != Reason.SKIPPED and (is_recent or success_ns <= refusal.last_unix_nano)
+            goes_on = success_ns <= refusal.last_unix_nano and not is_gone(sender)
+            is_red = refusal.reason != Reason.SKIPPED and (is_recent or goes_on)
             refusal.colour = Colour.RED if is_red else Colour.GREY
             if is_red:
                 failing.add(sender)

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from appliance.model import MemberId
 from appliance.node.status.arrival_colours import set_colours
-from appliance.node.status.arrivals import Arrivals
+from appliance.node.status.arrivals import Arrivals, Sender
 from raftberry.internal.v1 import peer_pb2
 from raftberry.internal.v1.usage_pb2 import NodeUsage
 from raftberry.v1 import cluster_pb2
@@ -36,14 +36,19 @@ class ArrivalReports:
         send: SendFrame = lambda *_: False,
         *,
         usage: Callable[[], NodeUsage] = NodeUsage,
+        is_gone: Callable[[Sender], bool] = lambda _: False,
     ) -> None:
-        """Serve this node's record of arrivals. `peers` returns the other members' names by id."""
+        """Serve this node's record of arrivals. `peers` returns the other members' names by id.
+
+        is_gone: returns whether a sender's token or user was revoked.
+        """
         self._name = name
         self._arrivals = arrivals
         self._ports = ports
         self._peers = peers
         self._send = send
         self._usage = usage
+        self._is_gone = is_gone
         self._numbers = count(1)
         self._awaited: dict[int, asyncio.Future[peer_pb2.Observation]] = {}
 
@@ -52,7 +57,7 @@ class ArrivalReports:
         peers = self._peers()
         reports = await asyncio.gather(*(self._ask_arrivals(member, timeout_s) for member in peers))
         nodes = [self._own(), *(report for report in reports if report is not None)]
-        set_colours(nodes)
+        set_colours(nodes, self._is_gone)
         return cluster_pb2.ListArrivalsResponse(
             nodes=nodes,
             silent_peers=[

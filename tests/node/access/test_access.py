@@ -297,15 +297,20 @@ def test_a_token_with_a_foreign_character_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rights", "sensor", "metric", "has"),
-    [({}, "*", "*", "no --read"), ({"read": ("a", "b/c")}, "s", "m", "--read 'a' --read 'b/c'")],
+    ("rights", "sensor", "metric", "has", "kept"),
+    [
+        ({}, "*", "*", "no --read", ""),
+        ({"read": ("a", "b/c")}, "s", "m", "--read 'a' --read 'b/c'", "--read a --read b/c "),
+    ],
 )
-def test_a_refusal_names_the_tokens_globs_and_the_one_that_it_lacks(rights, sensor, metric, has) -> None:
+def test_a_refusal_names_the_tokens_globs_and_the_one_that_it_lacks(
+    rights, sensor, metric, has, kept
+) -> None:
     with pytest.raises(PermissionDenied) as refusal:
         caller(**rights).check_read(sensor, metric)
     assert refusal.value.message == (
         f"token name-t may not read {sensor}/{metric}: it has {has}; "
-        f"`sudo raftberry token create NAME --read '{sensor}/*'` makes one that may"
+        f"`sudo raftberry token create NAME {kept}--read '{sensor}/*'` makes one that may"
     )
 
 

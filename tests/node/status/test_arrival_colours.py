@@ -26,7 +26,7 @@ class Nodes:
         """Return the colours of the arrivals of PLUG, and those of all refusals."""
         self.now_ns += after_ns
         reports = [self.one.report(), self.other.report()]
-        set_colours(reports)
+        set_colours(reports, lambda _: False)
         return (
             [each.colour for report in reports for each in report.arrivals if each.sender.client == "porch"],
             [each.colour for report in reports for each in report.refusals],

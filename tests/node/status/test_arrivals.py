@@ -8,6 +8,10 @@ from itertools import count
 
 import pytest
 
+from appliance.api.failures import status_of
+from appliance.errors import PermissionDenied
+from appliance.node.access.access import Access, TokenCaller
+from appliance.node.access.token_options import ADVICE_BYTES_MAX
 from appliance.node.status.arrival_reports import ArrivalReports, is_about_arrivals
 from appliance.node.status.arrivals import (
     DETAIL_CHARACTERS_MAX,
@@ -20,8 +24,11 @@ from appliance.node.status.arrivals import (
     Sender,
     Way,
 )
+from appliance.state.access import AccessTable
+from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
+from raftberry.internal.v1.command_pb2 import CreateToken
 
 
 def sender(name: object) -> Sender:
@@ -124,3 +131,36 @@ def test_a_senders_own_text_is_never_taken_for_advice() -> None:
     arrivals.note_refusal(sender, Reason.LOGIN, own)
     commands = [refusal.command for refusal in arrivals.report().refusals]
     assert commands == ["sudo raftberry token create NAME --write plug", "", "", "", ""]
+
+
+def advice_for(token: CreateToken, sensor: str = "gate"):
+    """Return the refusal in the arrivals for a write that the token may not do."""
+    access = Access(AccessTable, system_clock, is_token_required=True)
+    with pytest.raises(PermissionDenied) as denied:
+        TokenCaller(access, token).check_write(sensor, "open")
+    arrivals = Arrivals()
+    arrivals.note_refusal(Sender(Way.GRPC, token.name), Reason.RIGHTS, status_of(denied.value).message)
+    return arrivals.report().refusals[0]
+
+
+def test_advice_keeps_the_rights_and_the_limits_of_the_token() -> None:
+    rights = {"write": ["porch/*"], "read": ["db:a/b"], "key_write": ["k"], "key_read": ["*"], "mute": True}
+    token = CreateToken(name="porch", requests_per_second=5, expires_unix_nano=2 * 10**18, **rights)
+    assert advice_for(token).command == (
+        "sudo raftberry token create NAME --write 'porch/*' --read db:a/b --key-write k --key-read '*' --mute "
+        "--rate 5/s --expires 2033-05-18T03:33:20Z --write 'gate/*'"
+    )
+
+
+@pytest.mark.parametrize("extra", [-1, 0, 1])
+def test_a_long_command_is_advised_whole_or_not_at_all(extra) -> None:
+    rest = len("sudo raftberry token create NAME --write  --write 'gate/*'")
+    refusal = advice_for(CreateToken(name="porch", write=["p" * (ADVICE_BYTES_MAX - rest + extra)]))
+    assert len(refusal.command) == (0 if extra > 0 else ADVICE_BYTES_MAX + extra)
+    assert extra > 0 or f"`{refusal.command}` makes one that may" in refusal.detail
+
+
+@pytest.mark.parametrize("write", ["porch/*", "p" * ADVICE_BYTES_MAX])
+def test_a_sensors_name_is_no_advice_beside_a_command_that_cannot_be_copied(write) -> None:
+    sensor = "`sudo raftberry token create NAME --write '*'`"
+    assert not advice_for(CreateToken(name="porch", write=[write]), sensor).command
