@@ -130,6 +130,11 @@ class FullConnection(H11Protocol):
             return
         self._unwatch()
         super().connection_lost(exc)
+        # uvicorn cancels this timer only after an orderly close.
+        self._unset_keepalive_if_required()
+        # End the cycle through `_serve`. The garbage collector skips what has lived for a while (host/memory.py), so
+        # the connection would stay, with the 256 KiB of its TLS buffer.
+        self.app = self._routes
 
     def data_received(self, data: bytes) -> None:
         self._received_bytes += len(data)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import signal
 import socket
 import ssl
+import weakref
 from contextlib import suppress
 from pathlib import Path
 from typing import cast
@@ -152,6 +154,24 @@ def tls(tmp_path: Path) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(keyring.node_file)
     return context
+
+
+@pytest.mark.parametrize("ending", ["close", "abort"])
+async def test_a_closed_connection_is_freed_without_the_garbage_collector(tls, ending):
+    """The collector skips what has lived for a while (host/memory.py), and TLS has a buffer of 256 KiB."""
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web, asyncio.timeout(60):
+        reader, writer = await asyncio.open_connection("127.0.0.1", web.port, ssl=trusting_client())
+        writer.write(REQUEST)
+        await reader.readuntil(b"ok")
+        (connection,) = map(weakref.ref, web._connections())
+        gc.freeze()
+        try:
+            getattr(writer.transport, ending)()
+            while web._connections():
+                await asyncio.sleep(0.001)
+            assert connection() is None
+        finally:
+            gc.unfreeze()
 
 
 async def test_a_handshake_that_does_not_come_ends_its_connection(
