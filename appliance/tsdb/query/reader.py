@@ -7,6 +7,7 @@ last checkpoint or compaction. Row groups are decoded once for many series (`gat
 from __future__ import annotations
 
 import heapq
+import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
@@ -61,6 +62,7 @@ from appliance.tsdb.series.stats import (
     span_bits,
 )
 from appliance.tsdb.series.view import SeriesView
+from appliance.util.bounded_cache import BoundedCache
 
 Order = tuple[int, int, int]
 """The order of writes. The value with the greater order was written later."""
@@ -74,6 +76,13 @@ GATHERED_SERIES_MAX: Final = 4_096
 """The most series whose readings in segments are decoded ahead. It bounds the memory of their views."""
 GATHERED_READINGS_MAX: Final = 1 << 18
 """The most readings that are decoded at once for many series: 6 MB."""
+LONG_SERIES_READINGS: Final = 2_048
+"""With more readings in segments, a series shares a row group with so few others that it is decoded by itself."""
+
+DECODED_BYTES_MAX: Final = 8_000_000
+"""The size of the cache of series in row groups, with its keys."""
+_DECODED_OVERHEAD_BYTES: Final = 700
+"""The Python objects of one item of that cache."""
 
 Item = TypeVar("Item")
 
@@ -197,7 +206,7 @@ class StoredReadings:
             if ref in self._gathered and self._gathered_span.covers(span):
                 chunks = self._gathered[ref]
             else:
-                chunks = self._segment_chunks(ref, compacted_index, *span)
+                chunks = self._segment_chunks(view, compacted_index, *span)
         return [StoredRun((_SEGMENT, 0, 0), chunk, dropped) for chunk in chunks]
 
     def placements(self, refs: Refs) -> NDArray[np.int64]:
@@ -351,12 +360,13 @@ class StoredReadings:
             (StoredRun((_TAIL, index, 0), chunk, dropped) for index, chunk in enumerate(chunks)), key=begin_of
         )
 
-    def _segment_chunks(self, ref: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
+    def _segment_chunks(self, view: SeriesView, compacted_index: int, first: int, last: int) -> list[Chunk]:
         """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
+        ref = view.series_ref
         segments = segments_of(self._all_segments(), ref, compacted_index)
         met = [one for one in segments if one.first_time <= last and one.last_time >= first]
-        if not self._has_read_segments:
-            # Most readers want one series only. Whole row groups pay from the second on.
+        if not self._has_read_segments or view.segment_count > LONG_SERIES_READINGS:
+            # Most readers want one series only. Whole row groups pay from the second on, if the series are short.
             self._has_read_segments = True
             parts = [part for one in met for part in self._series_in(one, ref)]
             return raw_chunk(*map(np.concatenate, zip(*parts, strict=True))) if parts else []
@@ -368,7 +378,7 @@ class StoredReadings:
         start = row_group_key(segment.level, segment.newest, ref, 0)
         beyond = row_group_key(segment.level, segment.newest, ref + 1, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
-            yield decode_series_of(key, record, ref)
+            yield _decoded_series.get(key, record, ref)
             if key >= beyond:
                 return
 
@@ -392,6 +402,32 @@ class StoredReadings:
             row_group = decode_row_group(key, record)
             self._row_groups[segment.key] = key, row_group
             yield row_group
+
+
+class DecodedSeries:
+    """A cache of `decode_series_of`. A chart reads its series several times, and a dashboard again at each refresh.
+
+    The key holds the whole record, so no item can become stale. Any thread.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._cache: BoundedCache[tuple[bytes, int], tuple[Times, Bits]] = BoundedCache(DECODED_BYTES_MAX)
+
+    def get(self, key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
+        """Return the times and bits of one series in a row group, read-only. Raises CorruptData."""
+        if (found := self._cache.get((record, ref))) is not None:
+            return found
+        # A slice would keep the readings of the other series.
+        times, bits = (column.copy() for column in decode_series_of(key, record, ref))
+        times.flags.writeable = bits.flags.writeable = False
+        size_bytes = _DECODED_OVERHEAD_BYTES + len(record) + times.nbytes + bits.nbytes
+        with self._lock:
+            self._cache.put((record, ref), (times, bits), size_bytes)
+        return times, bits
+
+
+_decoded_series: Final = DecodedSeries()
 
 
 @lru_cache(maxsize=8)
