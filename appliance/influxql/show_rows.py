@@ -155,7 +155,7 @@ class ShowSearch:
         self._search.compared.add_others(condition)
         is_excluded = self._search.match_of(condition.value).test
         with_tag, excluded, by_implied = set(), set(), set()
-        for source in self._with_any_tag(frozenset([key]), None):
+        for source in self._with_tag(key):
             if key in source.changing:
                 raise TagKeepsChanging(source, key)
             if key in source.tags:
@@ -166,9 +166,9 @@ class ShowSearch:
                 by_implied.add(source.measurement)
         return (with_tag - excluded) | by_implied
 
-    def _with_any_tag(self, keys: frozenset[str], condition: Condition | None) -> Iterator[FieldSource]:
-        for plan in self._plans(condition, keys):
-            plan.require_any_tag(keys)
+    def _with_tag(self, key: str) -> Iterator[FieldSource]:
+        for plan in self._plans(None, frozenset([key])):
+            plan.require_any_tag([key])
             yield from plan.sources(each_origin=True)
 
     def _tag_values(self, choice: KeyChoice) -> Iterator[Row]:
@@ -182,10 +182,13 @@ class ShowSearch:
             test = named.__contains__
         if named is not None and is_wanted:
             implied = named.intersection(SENSOR_TAGS)
-            for source in self._with_any_tag(named, condition):
-                for key in named.intersection(source.tags) | implied:
-                    if value := source.tag(key):
-                        yield source.measurement, key, value
+            for plan in self._plans(condition, named):
+                plan.require_any_tag(named)
+                sources = plan.examples_of_tag(*named) if len(named) == 1 else plan.sources(each_origin=True)
+                for source in sources:
+                    for key in named.intersection(source.tags) | implied:
+                        if value := source.tag(key):
+                            yield source.measurement, key, value
             return
         for source in self._sources(condition):
             yield from (

@@ -5,7 +5,7 @@ Invariant: no series that passes is left out, nor one whose result depends on a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 import numpy as np
@@ -95,6 +95,26 @@ class Candidates:
         """Return those of the rows that may have one of these tags."""
         ranges = {terms.tag_range(key) for tag in tags for key in _keys_of(tag)}
         return self._with_mixed(self._common(parts, self._view.tags.rows_in(list(ranges))), parts)
+
+    def one_for_each_value(self, parts: Parts, tag: str, has_found: Callable[[int], bool]) -> Iterator[int]:
+        """Yield the rows of `parts` that are listed under each value of a tag, until one has really had that value.
+
+        has_found: tells whether the row that was yielded last had the value of a term.
+        """
+        is_left = self._mask(parts)
+        # The index does not list these under the tags that they get from their entity.
+        mixed = self._view.entities.mixed_rows
+        yield from mixed[is_left[mixed]].data
+        for run in self._view.tags.slices(terms.tag_range(tag)):
+            if not (is_kept := is_left[run.rows]).any():
+                continue
+            for term, rows in groups_of(PostingRun(run.terms[is_kept], run.rows[is_kept], {})):
+                for count, row in enumerate(rows.data):
+                    if count and has_found(term):
+                        break
+                    if is_left[row]:
+                        is_left[row] = False
+                        yield row
 
     def _can_narrow(self, condition: TagCondition) -> bool:
         """Return whether a comparison passes only series that have its tag, so that the index can find them."""

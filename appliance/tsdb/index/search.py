@@ -203,6 +203,21 @@ class Plan:
                     raise TagKeepsChanging(source, key)
             yield source
 
+    def examples_of_tag(self, key: str) -> Iterator[FieldSource]:
+        """Yield at least one of `sources` for each measurement and each value of a tag."""
+        by_measurement, by_sensor = self._rows()
+        is_plain = self._name is not None and self._selector.condition is None and key not in SENSOR_TAGS
+        if not is_plain or size_of(by_sensor):
+            yield from self.sources(each_origin=True)
+            return
+        value = ""
+        rows = self._search.candidates.one_for_each_value(
+            by_measurement, key, lambda term: term == terms.tag_term(key, value)
+        )
+        for source in self._sources(rows, (), self._search.newest.forms, each_origin=True):
+            value = source.tags.get(key, "")
+            yield source
+
     def examples(self, times: range | None = None) -> Iterator[FieldSource]:
         """Yield at least one sample source for each combination of field, type and tag keys that matches.
 

@@ -7,6 +7,7 @@ import hashlib
 import random
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -235,6 +236,13 @@ def test_a_search_looks_only_at_the_series_that_it_means(
     assert plan.row_count <= 3 * count
 
 
+@pytest.mark.slow
+def test_the_values_of_a_tag_are_read_from_few_of_their_series(racks: Store) -> None:
+    found = [source.tags["row"] for source in racks.search().plan(Selector("m")).examples_of_tag("row")]
+    assert set(found) == {f"w{number}" for number in range(10)}
+    assert len(found) <= 10 * len(racks.search().view.tags.runs)
+
+
 def random_line(rng: random.Random) -> str:
     keys = rng.sample(["host", "sensor", "device", "room", "x"], rng.randrange(3))
     tags = [f"{key}={rng.choice('abm')}" for key in keys]
@@ -312,6 +320,35 @@ def test_an_index_that_was_kept_finds_what_a_look_at_every_series_finds(
             assert found == outcome(store, selector)
         found_count += bool(found)
     assert found_count > 20
+
+
+@pytest.mark.parametrize("seed", seeds(2, 8))
+@pytest.mark.slow
+def test_the_examples_of_a_tag_have_the_values_of_all_series(seed: int) -> None:
+    rng = random.Random(seed)
+    store = Store()
+    spared_count = 0
+    for number in range(15):
+        lines = [f"{random_line(rng)} {number}" for _ in range(20)]
+        # No sensor has the name of these measurements, as it has of the others.
+        lines += [f"z{line}" for line in lines if "," in line]
+        lines.append(f"zm,domain=a,entity_id=a,x=x{number} {rng.choice('fg')}=1 {number}")
+        store.write(*lines, has_origins=rng.random() < 0.7)
+        labelled = names_of(*origins_in(rng.choice(lines)))
+        store.apply(set_series(*labelled, unit="", labels={"room": rng.choice(["a", "c", "d", ""])}))
+        if rng.random() < 0.2:
+            store.apply(delete_series(f"{rng.choice('abm')}*", "*"))
+        search = store.search(rng.choice([None, lambda sensor, metric: len(sensor + metric) % 3 == 0]))
+        for measurement, key in product(["m", "zm", "za", "zm.f", None], ["room", "x", "entity_id", "host"]):
+            plan = search.plan(Selector(measurement, tag_keys=fields(key)))
+            plan.require_any_tag([key])
+            some, every = (
+                [(one.measurement, one.tags[key]) for one in sources if key in one.tags]
+                for sources in (plan.examples_of_tag(key), plan.sources(each_origin=True))
+            )
+            assert set(some) == set(every)
+            spared_count += len(some) < len(every)
+    assert spared_count > 10
 
 
 def copy_of_stats(store: Store) -> object:
