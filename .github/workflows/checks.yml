@@ -24,19 +24,19 @@ jobs:
       # The checks make namespaces, mounts and containers of their own.
       options: --privileged --init --shm-size 1g
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The check `upgrade` needs the releases.
           fetch-depth: 0
       # It brings the Python that Home Assistant needs.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
           generate-run-shell: false
       - run: script/check all
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: checks
           path: build/checks

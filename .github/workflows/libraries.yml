@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: packaging/scripts/lock --audit
 
   newest:
@@ -32,13 +32,13 @@ jobs:
       # The tests and the build make namespaces.
       options: --privileged --init --shm-size 512m
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # It installs Python.
       - run: script/setup
       - run: packaging/scripts/lock --newest >>"$GITHUB_STEP_SUMMARY"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: lock
           path: |

@@ -25,41 +25,59 @@ jobs:
     needs: test
     runs-on: ubuntu-24.04
     timeout-minutes: 150
-    permissions:
-      contents: read
-      pages: read
     container:
       image: buildpack-deps:bookworm-scm
       # The build changes into a root of its own, with its own mounts.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The time of the sources' last commit is built into the executable, and the check `upgrade` needs the releases.
           fetch-depth: 0
-      - id: pages
-        uses: actions/configure-pages@v5
       # It runs the checks package, install and upgrade first.
-      - run: script/release --install --tag "$GITHUB_REF_NAME" --url "$URL"
-        env:
-          URL: ${{ steps.pages.outputs.base_url }}
-          RAFTBERRY_RELEASE_KEY: ${{ secrets.RAFTBERRY_RELEASE_KEY }}
+      - run: script/release --install --tag "$GITHUB_REF_NAME" --unsigned dist/packages
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: checks
           path: build/checks
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
-          path: dist/apt/pool/main/r/raftberry/*.deb
+          path: dist/packages/*.deb
           if-no-files-found: error
-      - uses: actions/upload-pages-artifact@v4
+
+  # Only this job gets the key. The others install tools without hashes, which could read it from /proc.
+  sign:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: read
+    container:
+      image: buildpack-deps:bookworm-scm
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
+        with:
+          name: packages
+          path: packages
+      - id: pages
+        uses: actions/configure-pages@v6
+      - run: packaging/scripts/require reprepro gpg:gnupg
+        env:
+          RAFTBERRY_INSTALL: "yes"
+      - run: packaging/scripts/repo --url "$URL" dist/apt packages/*.deb
+        env:
+          URL: ${{ steps.pages.outputs.base_url }}
+          RAFTBERRY_RELEASE_KEY: ${{ secrets.RAFTBERRY_RELEASE_KEY }}
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: dist/apt
 
   publish:
-    needs: build
+    needs: sign
     runs-on: ubuntu-24.04
     permissions:
       pages: write
@@ -69,16 +87,16 @@ jobs:
       url: ${{ steps.deployment.outputs.page_url }}
     steps:
       - id: deployment
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5
 
   attach:
-    needs: build
+    needs: sign
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages

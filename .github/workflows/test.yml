@@ -29,5 +29,5 @@ jobs:
       # Some tests make network namespaces, and many kill processes that an init must collect.
       options: --privileged --init --shm-size 512m
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: .ci/run

@@ -69,6 +69,33 @@ def test_a_release_with_another_tag_or_without_its_key_is_refused(
     assert not list(tmp_path.iterdir())
 
 
+def test_a_release_does_not_run_its_checks_with_the_key_in_its_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTBERRY_RELEASE_KEY", "a key")
+    done = run("release", "--tag", "v0.0.1", str(tmp_path / "apt"))
+    assert done.returncode == 1
+    assert "the checks must not see RAFTBERRY_RELEASE_KEY" in done.stderr
+
+
+def test_an_empty_secret_does_not_give_a_repository_with_a_new_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTBERRY_RELEASE_KEY", "")
+    done = run("build", "repo", str(tmp_path / "apt"), "a.deb")
+    assert done.returncode == 1
+    assert "there is no key" in done.stderr
+    assert not list(tmp_path.iterdir())
+
+
+def test_only_a_job_that_does_nothing_but_sign_gets_a_secret() -> None:
+    texts = [path.read_text("utf-8") for path in (ROOT / ".github/workflows").iterdir()]
+    jobs = [job for text in texts for job in re.split(r"^  (?=\w+:$)", text, flags=re.MULTILINE)]
+    (signing,) = (job for job in jobs if "secrets" in job)
+    assert re.findall(r"run: (\S+)", signing) == ["packaging/scripts/require", "packaging/scripts/repo"]
+    assert set(re.findall(r"uses: ([^/]+)/", signing)) == {"actions"}
+
+
 def test_the_workflows_only_call_scripts_of_the_project() -> None:
     texts = [path.read_text("utf-8") for path in (ROOT / ".github/workflows").iterdir()]
     called = {name for text in texts for name in re.findall(r"run: (\S+)", text)}
