@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later WITH Bootloader-exception */
 /* The folder into which the package unpacks the executable once. bootloader.patch calls these functions.
  *
  * PREFIX/bin/raftberry uses PREFIX/lib/raftberry/BUILD, where BUILD is a hash of what the executable holds. A copy in

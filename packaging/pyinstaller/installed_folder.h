@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later WITH Bootloader-exception */
 #include <stdbool.h>
 
 #include "pyi_main.h"
