@@ -15,6 +15,7 @@ PINS = {
     "run": PROJECT["project"]["dependencies"],
     "build": PROJECT["build-system"]["requires"],
     "freeze": PROJECT["dependency-groups"]["freeze"],
+    "sbom": PROJECT["dependency-groups"]["sbom"],
     "test": [pin for extra in PROJECT["project"]["optional-dependencies"].values() for pin in extra],
 }
 
