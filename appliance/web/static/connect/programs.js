@@ -78,7 +78,8 @@ export const PROGRAMS = {
         "Target",
         grpcTarget,
         grpcTarget.startsWith("ipv4:") &&
-          `Go cannot read this form. For Go, give the name ${NODE_TLS_NAME} these addresses in /etc/hosts. ` +
+          `Go cannot read this form. For Go, give the name ${NODE_TLS_NAME} these addresses in your router's DNS. ` +
+            "/etc/hosts works too, unless cloud-init's manage_etc_hosts rewrites it at each boot, as on many Pis. " +
             "The target is then that name, with the same port.",
       ),
       choice("TLS", isEncrypted ? "on" : "off"),
