@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from appliance.security.cluster_secret import load_authority
 from tests.process.support.nodes import raftberry
 from tests.system.house.house import House, program
 from tests.system.house.machines import Machine
@@ -16,7 +15,7 @@ def make_files(house: House) -> Path:
     secret = house.folder / "cluster.secret"
     raftberry("secret", "create", str(secret))
     (house.folder / "pump.token").write_text(raftberry("secret", "token", str(secret)).stdout)
-    (house.folder / "ca.pem").write_bytes(load_authority(secret).pem)
+    (house.folder / "ca.pem").write_text(raftberry("secret", "ca", str(secret)).stdout)
     return secret
 
 
