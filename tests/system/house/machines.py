@@ -154,6 +154,7 @@ class Machine:
             if (self.root / "srv/raftberry").exists():
                 (self.root / "home/pi/raftberry").symlink_to("/srv/raftberry")
         self._binds: list[str] = []
+        self._boot_words: Sequence[str] = ()
         self._nspawn: subprocess.Popen[bytes] | None = None
         self._shell: subprocess.Popen[str] | None = None
         self._init_pid = 0
@@ -166,6 +167,10 @@ class Machine:
         """Show a folder of this host at `path`, from the next boot on."""
         self._binds.append(f"--bind={folder}:{path}")
 
+    def boot_with(self, *words: str) -> None:
+        """Add options of nspawn, and then words of the kernel's command line, from the next boot on."""
+        self._boot_words = words
+
     def write(self, path: str, text: str) -> None:
         file = self.root / path.removeprefix("/")
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -174,7 +179,8 @@ class Machine:
     def power_on(self) -> None:
         with (self._folder / "console").open("ab") as console:
             self._nspawn = subprocess.Popen(
-                ["unshare", "--mount", "bash", "-c", _BOOT, "boot", self.name, self.root, self._cgroup, *self._binds],
+                ["unshare", "--mount", "bash", "-c", _BOOT, "boot", self.name, self.root, self._cgroup, *self._binds,
+                 *self._boot_words],
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console,
             )  # fmt: skip
 
