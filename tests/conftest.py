@@ -50,6 +50,10 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Progress(config.option.progress.open("a")))
     # A shell's background jobs ignore SIGINT, and processes that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    # Otherwise the clients' calls and times would depend on whether this machine has a time server.
+    import raftberry_client  # noqa: PLC0415 - `appliance` puts it on the path
+
+    raftberry_client.is_clock_unsynchronized = lambda: False
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -20,6 +20,8 @@ class FakeNode(ThreadingHTTPServer):
         self.status = 204
         self.checks = 0
         self.ready = lambda: 200
+        self.ready_text = ""
+        self.ready_headers: dict[str, str] = {}
         self.refused_word = ""
         self.lines_max = 1 << 30
         self.authorization = ""
@@ -48,18 +50,18 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         assert self.path == "/readyz"
         self.server.checks += 1
-        self.send_response(self.server.ready())
-        self.send_header("Content-Length", "0")
-        self.end_headers()
+        self._answer(self.server.ready(), self.server.ready_text, self.server.ready_headers)
 
     def do_POST(self) -> None:
         assert self.path == "/write?precision=ns"
         self.server.authorization = self.headers.get("Authorization", "")
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
-        status, text = self.server.take(body.splitlines())
+        self._answer(*self.server.take(body.splitlines()), self.server.answer_headers)
+
+    def _answer(self, status: int, text: str, headers: dict[str, str]) -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(text)))
-        for name, value in self.server.answer_headers.items():
+        for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(text.encode())

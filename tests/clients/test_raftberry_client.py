@@ -72,7 +72,7 @@ def test_times_are_whole_microseconds_and_a_repeat_gets_one_more_nanosecond(monk
     clock, first = raftberry_client.Clock(), 1_800_000_000 * 10**9
     for shown_ns, expected_ns in ((1_400, 1_000), (1_900, 1_001), (1_900, 1_002), (2_001, 2_000), (7, 0)):
         monkeypatch.setattr(raftberry_client.time, "time_ns", lambda now=first + shown_ns: now)
-        assert clock.now() == (first + expected_ns, False)
+        assert clock.now() == (first + expected_ns, None)
 
 
 @pytest.fixture

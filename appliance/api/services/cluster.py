@@ -35,6 +35,7 @@ from appliance.model import Configuration, Member, hex_id
 from appliance.node.recovery.last_backup import is_of_the_future, record_backup
 from appliance.node.runtime import Node
 from appliance.node.standby import AnyNode, StandbyNode
+from appliance.replication.clocks.cluster_clock import TimeSource
 from appliance.replication.membership.states import judge_response, state_message
 from appliance.replication.status import NodeStatus
 from appliance.state.descriptions.layer import check_text
@@ -132,6 +133,11 @@ class ClusterService(Service):
         if request.with_ids:
             response.member_id = node.client_addresses.own_id
             response.voter_ids.extend(configuration.voters)
+        if request.with_time:
+            response.time_unix_nano = node.cluster_clock.reported_ns() or 0
+            response.time_synchronized = node.cluster_clock.is_synchronized
+            if node.cluster_clock.source is TimeSource.PROVISIONAL:
+                raise NoLeader("this node is not sure of the time yet; ask another one, or retry later")
         return response
 
     async def GetStatus(

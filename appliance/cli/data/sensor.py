@@ -16,6 +16,7 @@ from appliance.host.machine_id import host_name
 from appliance.host.sensors import read_sensors
 from appliance.util.shell import shell_word
 from appliance.util.units import Duration
+from raftberry_grpc.checks import is_clock_set
 from raftberry_grpc.client import Client
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.records import Undelivered
@@ -72,7 +73,7 @@ def sensor(connection: Connection, name: str | None, interval: Duration, count: 
             values = read_sensors()
             try:
                 # Without a time, readings would wait for ever on a machine whose clock is never set.
-                client.write(name, values, time.time_ns())
+                client.write(name, values, None if is_clock_set() else time.time_ns())
             except ValueError as error:
                 raise InvalidArgument("sensor", str(error)) from error
             if number == 1:

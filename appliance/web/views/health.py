@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from appliance.model import Role
-from appliance.node.standby import AnyNode
+from appliance.node.standby import AnyNode, StandbyNode
 
 
 def unready_reason(node: AnyNode) -> str:
@@ -27,5 +27,18 @@ async def healthz(request: Request) -> Response:
 
 
 async def readyz(request: Request) -> Response:
-    reason = unready_reason(request.app.state.node)
-    return PlainTextResponse(f"not ready: {reason}\n", 503) if reason else PlainTextResponse("ready\n")
+    node = request.app.state.node
+    reason, headers = unready_reason(node), _time_headers(node)
+    if reason:
+        return PlainTextResponse(f"not ready: {reason}\n", 503, headers)
+    return PlainTextResponse("ready\n", headers=headers)
+
+
+def _time_headers(node: AnyNode) -> dict[str, str]:
+    """Return the cluster's time, for writers whose clock is behind. Without a majority, it may be behind too."""
+    if isinstance(node, StandbyNode) or not node.has_quorum():
+        return {}
+    if (time_ns := node.cluster_clock.reported_ns()) is None:
+        return {}
+    is_synchronized = "true" if node.cluster_clock.is_synchronized else "false"
+    return {"X-Raftberry-Time": str(time_ns), "X-Raftberry-Time-Synchronized": is_synchronized}

@@ -7,7 +7,8 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 
-from client_source.columns import CLOCK_SET_NS, Column, Queue, SizeOf, count_of, packed_size
+from client_source.clock import CLOCK_SET_NS
+from client_source.columns import Column, Queue, SizeOf, count_of, packed_size
 from client_source.limits import BATCH_BYTES, COLUMN_BYTES, MEMORY_BYTES_MAX, SPOOL_AFTER_S
 from client_source.reports import Loss, Reports, counted, log
 from client_source.spool import SpoolFailed, SpoolState

@@ -1,4 +1,4 @@
-"""Readings in memory: a column for each series, their times, and the queue in which they wait."""
+"""Readings in memory: a column for each series, and the queue in which they wait."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
+from client_source.clock import CLOCK_SET_NS, UNDATED, Clock
 from client_source.limits import BATCH_BYTES, COLUMN_BYTES
-
-CLOCK_SET_NS = 1_735_689_600 * 10**9
-"""The beginning of 2025. A clock that is earlier was never set."""
 
 FLOAT, INTEGER, BOOLEAN, TEXT = "float", "integer", "boolean", "text"
 EXACT_INTEGER = "exact integer"
@@ -27,19 +25,19 @@ Key = tuple[bytes, str]
 class Column:
     """Readings of one series and type. A number takes 16 bytes, so that hours of them fit into memory.
 
-    A column that `is_undated` began before the clock was set, and its times are those of `steady_ns`.
+    A column with an `offset_ns` has times that are not final. They are shifted when it leaves the queue.
     """
 
-    __slots__ = ("began_s", "is_undated", "kind", "rows", "series", "size_bytes")
+    __slots__ = ("began_s", "kind", "offset_ns", "rows", "series", "size_bytes")
 
     def __init__(
-        self, key: Key, readings: Iterable[tuple[int, Any]] = (), *, is_undated: bool = False
+        self, key: Key, readings: Iterable[tuple[int, Any]] = (), *, offset_ns: int | None = None
     ) -> None:
         self.series, self.kind = key
         self.rows: Any = [] if self.kind == TEXT else bytearray()
         # Python's objects for a column take about 300 bytes, and those for a text 150.
         self.size_bytes = 300 + len(self.series)
-        self.is_undated = is_undated
+        self.offset_ns = offset_ns
         self.began_s = time.monotonic()
         for reading in readings:
             self.append(*reading)
@@ -47,6 +45,11 @@ class Column:
     @property
     def key(self) -> Key:
         return self.series, self.kind
+
+    @property
+    def is_undated(self) -> bool:
+        """Whether it began before the clock was set."""
+        return self.offset_ns == UNDATED
 
     def append(self, time_ns: int, value: Any) -> int:
         """Add a reading in one step, which no signal can divide, and return the bytes that it takes."""
@@ -68,7 +71,7 @@ class Column:
     def slice(self, start: int, end: int) -> Column:
         """Return a copy of the readings at these positions."""
         step = 1 if self.kind == TEXT else 16
-        part = Column(self.key, is_undated=self.is_undated)
+        part = Column(self.key, offset_ns=self.offset_ns)
         part.extend(self.rows[start * step : end * step])
         part.began_s = self.began_s
         return part
@@ -122,45 +125,28 @@ def merged(columns: Iterable[Column]) -> list[Column]:
     return list(merged.values())
 
 
-class Clock:
-    """Gives readings their times, in whole microseconds: finer digits are noise, which a node cannot compress."""
-
-    def __init__(self) -> None:
-        self._last_clock_ns = self._last_time_ns = 0
-
-    def now(self) -> tuple[int, bool]:
-        """Return a time, and whether it is one of `steady_ns` because the machine's clock is not set."""
-        clock_ns = time.time_ns()
-        is_undated = clock_ns < CLOCK_SET_NS
-        clock_ns = (steady_ns() if is_undated else clock_ns) // 1_000 * 1_000
-        # A second reading with the same time would replace the first.
-        self._last_time_ns = self._last_time_ns + 1 if clock_ns == self._last_clock_ns else clock_ns
-        self._last_clock_ns = clock_ns
-        return self._last_time_ns, is_undated
-
-
 class Queue:
     """Columns in memory, oldest first. Its user holds a lock."""
 
     def __init__(self) -> None:
         self.columns: deque[Column] = deque()
         self.size_bytes = 0
-        self._growing: dict[tuple[Key, bool], Column] = {}
-        self._offset_ns: int | None = None
+        self._growing: dict[tuple[Key, int | None], Column] = {}
+        self.clock = Clock()
 
-    def add(self, values: Iterable[tuple[Key, Any]], time_ns: int, is_undated: bool) -> None:
+    def add(self, values: Iterable[tuple[Key, Any]], time_ns: int, offset_ns: int | None) -> None:
         for key, value in values:
-            column = self._growing.get((key, is_undated))
+            column = self._growing.get((key, offset_ns))
             if column is not None and column.size_bytes < COLUMN_BYTES:
                 self.size_bytes += column.append(time_ns, value)
             else:
-                column = Column(key, [(time_ns, value)], is_undated=is_undated)
+                column = Column(key, [(time_ns, value)], offset_ns=offset_ns)
                 self.add_column(column)
-                self._growing[key, is_undated] = column
+                self._growing[key, offset_ns] = column
 
     def add_column(self, column: Column) -> None:
         # A later write of the same time must stay behind this column.
-        self._growing.pop((column.key, column.is_undated), None)
+        self._growing.pop((column.key, column.offset_ns), None)
         self.columns.append(column)
         self.size_bytes += column.size_bytes
 
@@ -176,8 +162,8 @@ class Queue:
         column = self.columns.popleft()
         # KeyboardInterrupt in a write may leave the sum wrong, until the queue is empty.
         self.size_bytes = self.size_bytes - column.size_bytes if self.columns else 0
-        if self._growing.get((column.key, column.is_undated)) is column:
-            del self._growing[column.key, column.is_undated]
+        if self._growing.get((column.key, column.offset_ns)) is column:
+            del self._growing[column.key, column.offset_ns]
         return column
 
     def is_ready(self) -> bool:
@@ -185,7 +171,7 @@ class Queue:
         return bool(self.columns) and (not self.columns[0].is_undated or time.time_ns() >= CLOCK_SET_NS)
 
     def pop_batch(self, bytes_max: int, size_of: SizeOf) -> list[Column]:
-        """Remove the oldest readings, up to `bytes_max` but at least one, and return them with their true times."""
+        """Remove the oldest readings, up to `bytes_max` but at least one, and return them with their final times."""
         batch: list[Column] = []
         memory_bytes = 0
         while self.is_ready() and bytes_max > 0 and memory_bytes < BATCH_BYTES:
@@ -195,22 +181,16 @@ class Queue:
             if count < len(column):
                 self.put_back([column.slice(count, len(column))])
                 column = column.slice(0, count)
-            batch.append(self._dated(column) if column.is_undated else column)
+            batch.append(self._final(column))
             bytes_max -= size_bytes
             memory_bytes += column.size_bytes
         return batch
 
-    def _dated(self, column: Column) -> Column:
-        # One offset serves all columns, so that the readings of one call keep one time.
-        if self._offset_ns is None:
-            self._offset_ns = (time.time_ns() - steady_ns()) // 1_000 * 1_000
-        dated = Column(column.key, ((at + self._offset_ns, value) for at, value in column))
-        dated.began_s = column.began_s
-        return dated
-
-
-def steady_ns() -> int:
-    """Return the nanoseconds of a clock that cannot be set and keeps running while the machine sleeps."""
-    return (
-        time.clock_gettime_ns(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic_ns()
-    )
+    def _final(self, column: Column) -> Column:
+        shift_ns = 0 if column.offset_ns is None else self.clock.shift_ns(column.offset_ns)
+        if not shift_ns:
+            column.offset_ns = None
+            return column
+        shifted = Column(column.key, ((at + shift_ns, value) for at, value in column))
+        shifted.began_s = column.began_s
+        return shifted

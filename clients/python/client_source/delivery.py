@@ -15,7 +15,15 @@ from client_source.limits import BATCH_BYTES, COLUMN_BYTES, RETRY_DELAY_MAX_S, R
 from client_source.reports import Reports, counted
 from client_source.spool import SpoolState
 from client_source.spool_directory import AnySpool, is_default_spool
-from client_source.transport import Forbidden, Refused, SeriesRefused, TokenRejected, Transport, Unsendable
+from client_source.transport import (
+    Forbidden,
+    Refused,
+    SeriesRefused,
+    TokenRejected,
+    Transport,
+    Unreachable,
+    Unsendable,
+)
 
 REQUEST_BYTES_MIN = 128 << 10
 """The nodes replicate a request as a whole, and other sensors wait behind it: for half a second at 5 Mbit/s."""
@@ -197,9 +205,9 @@ class Delivery:
             self._backlog.changed.notify_all()
 
     def _choose_to_spool(self, _spool: AnySpool, /, *, is_in_trouble: bool) -> bool:
-        """Return whether late readings go to the spool. Without a batch before them, they are about to be sent."""
+        """Return whether late readings go to the spool. With nothing before them, they are about to be sent."""
         # While the cluster takes readings, a small spool must drop none.
-        return self._backlog.batch is not None and (is_in_trouble or self._backlog.fits_spool())
+        return is_in_trouble or (self._backlog.batch is not None and self._backlog.fits_spool())
 
     def _batch_delay_s(self) -> float:
         """Return how much longer the next batch waits for further readings."""
@@ -232,6 +240,23 @@ class Delivery:
                 backlog.changed.wait(wait_s if has_readings else None)
         return False
 
+    def _ask_for_time(self) -> None:
+        """Learn the cluster's time, if readings may need it. Raise Unreachable, so that they wait for an answer."""
+        backlog = self._backlog
+        if not backlog.queue.clock.wants_cluster_time:
+            return
+        self._sent_s = time.monotonic()
+        try:
+            reported = self._transport.cluster_time()
+        except Unreachable:
+            # The times in the spool are final.
+            if backlog.spool and backlog.spool.has_readings:
+                return
+            raise
+        with backlog.changed:
+            backlog.queue.clock.follow(reported)
+        self._sent_s = math.inf
+
     def _begin_batch(self) -> None:
         backlog, now_s = self._backlog, time.monotonic()
         # A request is copied several times on its way. An outage must not make a small sensor a large process.
@@ -246,6 +271,7 @@ class Delivery:
     def _send_batch(self) -> None:
         """Send the rest of the batch, or else the next one. Raise Unreachable if no node takes it."""
         if self._backlog.batch is None:
+            self._ask_for_time()
             self._begin_batch()
         if (batch := self._backlog.batch) is None:
             return

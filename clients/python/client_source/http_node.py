@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Union
 from urllib.parse import urlsplit
 
+from client_source.clock import ClusterTime
 from client_source.columns import Column
 from client_source.limits import REPEAT_S, RESPONSE_TIMEOUT_S
 from client_source.transport import Refused, TokenRejected, Unreachable, scopes_in_field
@@ -136,6 +137,17 @@ class HttpNode:
         if status in (401, 403):
             raise TokenRejected(f"{status} {text}")
         raise Unreachable(f"{status} {text}")
+
+    def cluster_time(self) -> ClusterTime | None:
+        """Return the time that the node reports, or None. Raise Unreachable if it has none and takes no writes."""
+        status, text, headers = self.writing.exchange(("GET", "/readyz", None, {}))
+        digits = headers.get("X-Raftberry-Time", "")
+        if digits.isdecimal() and len(digits) < 20 and int(digits) < 2**62:
+            return ClusterTime(int(digits), headers.get("X-Raftberry-Time-Synchronized") == "true")
+        # A proxy may refuse this path with the same status, and still pass writes on.
+        if status == 503 and text.startswith("not ready"):
+            raise Unreachable(f"{status} {text}")
+        return None
 
     def close(self) -> None:
         self.writing.close()

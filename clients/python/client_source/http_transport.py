@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 
 from client_source import __version__
+from client_source.clock import ClusterTime
 from client_source.columns import EXACT_INTEGER, FLOAT, Column, packed_size, partition
 from client_source.http_node import HttpNode, OutOfScope, first_reachable
 from client_source.limits import RESPONSE_TIMEOUT_S
@@ -45,12 +46,9 @@ class HttpTransport(Transport):
     def send(self, request: list[Column]) -> None:
         """Try each node once, beginning with the one that answered last."""
         _check_lines(request)
-        if self._is_first:
-            self._is_first = False
-            self._nodes.rotate(-first_reachable([node.address for node in self._nodes]))
         body, reasons = b"".join(lines_of(request)), []
         denials: dict[HttpNode, OutOfScope] = {}
-        untried, failure = list(self._nodes), Unreachable
+        untried, failure = self._in_order(), Unreachable
         while untried:
             node = untried.pop(0)
             # A forbidden series is in each request, and the others must not wait each time for a node that is out.
@@ -58,7 +56,9 @@ class HttpTransport(Transport):
                 continue
             self._prefer(node)
             try:
-                if rounded := self._post(node, body, untried):
+                with self._watching(node, untried):
+                    rounded = node.post(body)
+                if rounded:
                     text = f"{rounded} integers above 2^53 were rounded, because their series hold floats"
                     self._reports.warn("rounded", text)
                 return
@@ -78,19 +78,41 @@ class HttpTransport(Transport):
         scopes = united_scopes(denial.scopes(request) for denial in denials.values())
         raise Forbidden(first.args[0], divide_by_scopes(request, scopes))
 
+    def cluster_time(self) -> ClusterTime | None:
+        untried, reasons = self._in_order(), []
+        while untried:
+            node = untried.pop(0)
+            self._prefer(node)
+            try:
+                with self._watching(node, untried):
+                    return node.cluster_time()
+            except Unreachable as error:
+                node.failed_s = time.monotonic()
+                reasons.append(f"{node.name}: {error}")
+        self._nodes.rotate(-1)
+        raise Unreachable("no node takes readings: " + "; ".join(reasons))
+
     def close(self) -> None:
         for node in list(self._nodes):
             node.close()
 
-    def _post(self, node: HttpNode, body: bytes, untried: list[HttpNode]) -> str:
-        """Post to a node. If it hangs, raise Unreachable, and put one that answers at the front of `untried`."""
+    def _in_order(self) -> list[HttpNode]:
+        """Return the nodes, beginning with the one that answered last, or else with one that is reachable."""
+        if self._is_first:
+            self._is_first = False
+            self._nodes.rotate(-first_reachable([node.address for node in self._nodes]))
+        return list(self._nodes)
+
+    @contextlib.contextmanager
+    def _watching(self, node: HttpNode, untried: list[HttpNode]) -> Iterator[None]:
+        """End the block's request by Unreachable if the node hangs, and put one that answers first in `untried`."""
         if len(self._nodes) == 1:
-            return node.post(body)
+            yield
+            return
         wait = self._watchdog.begin(node.name, node, PROMPT)
         try:
-            rounded = node.post(body)
+            yield
             self._watchdog.note_answer(node, node.writing.round_trip_s)
-            return rounded
         finally:
             self._watchdog.end()
             if better := wait.better:

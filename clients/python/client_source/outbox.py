@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from client_source.backlog import Backlog
-from client_source.columns import Clock, Key
+from client_source.columns import Key
 from client_source.delivery import Delivery
 from client_source.limits import BATCH_BYTES, MEMORY_BYTES_MAX, REPEAT_S, SPOOL_AFTER_S
 from client_source.process_hooks import hooks
@@ -54,7 +54,6 @@ class Outbox:
         self.backlog = Backlog(spool, reports)
         self.delivery = make_delivery(self.backlog, transport, reports)
         self._transport = transport
-        self._clock = Clock()
         self._must_spool: queue.SimpleQueue[bool] = queue.SimpleQueue()
         """Wakes the spooler. Unlike an Event, a signal's handler may use it within a write that does so too."""
 
@@ -81,10 +80,10 @@ class Outbox:
         backlog = self.backlog
         with backlog.changed:
             self.check_open()
-            before_bytes, is_undated = backlog.queue.size_bytes, False
+            before_bytes, offset_ns = backlog.queue.size_bytes, None
             if time_ns is None:
-                time_ns, is_undated = self._clock.now()
-            backlog.queue.add(values, time_ns, is_undated)
+                time_ns, offset_ns = backlog.queue.clock.now()
+            backlog.queue.add(values, time_ns, offset_ns)
             self._note_growth(before_bytes)
         self._bound_memory()
 

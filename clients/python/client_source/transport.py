@@ -8,6 +8,7 @@ import json
 import unicodedata
 from collections.abc import Iterable, Sequence
 
+from client_source.clock import ClusterTime
 from client_source.columns import Column
 from client_source.series import names_of
 
@@ -56,6 +57,10 @@ class Transport(abc.ABC):
     @abc.abstractmethod
     def send(self, request: list[Column]) -> None:
         """Store readings on a majority, or raise Unreachable or Refused. A retry passes the same list."""
+
+    def cluster_time(self) -> ClusterTime | None:
+        """Ask a node for the cluster's time. Return None if it reports none, and raise Unreachable as `send` would."""
+        return None
 
     def finish(self, timeout_s: float) -> None:  # noqa: B027 - optional
         """Wait up to `timeout_s` for background work that `close` would cancel."""

@@ -6,6 +6,7 @@ import functools
 import operator
 import re
 import struct
+import time
 from array import array
 from collections.abc import Iterator, Mapping, Set
 from datetime import datetime, timedelta
@@ -51,6 +52,11 @@ def checked_series(sensor: str, metric: str) -> bytes:
         return base.series_of(sensor, metric)
     except ValueError:
         return f"\0{quote(sensor)} {quote(metric)}=".encode()
+
+
+def is_clock_set() -> bool:
+    """Return whether a reading without a time can be sent now."""
+    return time.time_ns() >= base.CLOCK_SET_NS
 
 
 def checked_time(time_ns: Any) -> int:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, Final
 
-from raftberry_client import PROMPT, Column, Haste
+from raftberry_client import PROMPT, ClusterTime, Column, Haste
 from raftberry_grpc import errors, failures, forks
 from raftberry_grpc.connection import SLOW_CONNECT_TIMEOUT_S, Connection
 from raftberry_grpc.credentials import ClientCredentials
@@ -65,6 +65,12 @@ class DiscoveringTransport(GrpcTransport):
                 self._has_asked = self._is_first_poll_due = True
                 self._has_polled.clear()
                 self._wake_poller.set()
+
+    def cluster_time(self) -> ClusterTime | None:
+        self._is_send_waiting = True
+        with self._using_connection:
+            self._is_send_waiting = False
+            return super().cluster_time()
 
     def finish(self, timeout_s: float) -> None:
         # A cron job needs the list for its next run.

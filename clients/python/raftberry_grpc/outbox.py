@@ -34,7 +34,7 @@ class PacedDelivery(Delivery):
         if not is_in_trouble and not backlog.fits_spool():
             self._send_now()
             return False
-        if backlog.batch is not None:
+        if backlog.batch is not None or is_in_trouble:
             return True
         if backlog.queue.size_bytes + base.ROW[base.FLOAT].size * spool.waiting >= base.BATCH_BYTES:
             self._send_now()

@@ -9,6 +9,7 @@ import pytest
 
 from appliance import errors
 from appliance.cli.data import sensor
+from raftberry.v1.cluster_pb2 import ListEndpointsResponse
 from raftberry_grpc.authority import WrongAuthority
 from raftberry_grpc.credentials import ClientCredentials
 from tests.cli.conftest import Raftberry
@@ -63,6 +64,17 @@ def test_the_sensor_writes_on_a_machine_whose_clock_is_never_set(
     monkeypatch.setattr("raftberry_client.CLOCK_SET_NS", 2**63)
     assert raftberry("sensor", "--name", "pi-1", "--count", "1").status == 0
     assert len(node.series["pi-1", "load_1m"]) == 1
+
+
+def test_the_sensor_follows_the_clusters_time_if_its_own_clock_is_behind(
+    raftberry: Raftberry, node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftberry_client.is_clock_unsynchronized", lambda: True)
+    ahead_ns = 4 * 10**18
+    node.answers["ListEndpoints"] = ListEndpointsResponse(time_unix_nano=ahead_ns)
+    assert raftberry("sensor", "--name", "pi-1", "--count", "1").status == 0
+    (time_ns,) = node.series["pi-1", "load_1m"]
+    assert time_ns == pytest.approx(ahead_ns, abs=3_600 * 10**9)
 
 
 def test_the_sensor_ends_when_all_nodes_are_of_another_cluster(

@@ -6,6 +6,7 @@ import pytest
 
 from appliance.model import Role
 from appliance.node.standby import StandbyNode
+from appliance.replication.clocks.cluster_clock import TimeSource
 from appliance.replication.status import NodeStatus
 from tests.web.web_port import client
 
@@ -16,6 +17,21 @@ async def test_a_node_without_quorum_is_alive_and_not_ready(node, http) -> None:
         answer = await http.get("/readyz")
     assert answer.status_code == 503
     assert answer.text == "not ready: no majority has confirmed a leader within two election timeouts\n"
+
+
+async def test_a_node_reports_the_clusters_time_only_while_it_is_sure_of_it(node, http, monkeypatch) -> None:
+    async def reported() -> str | None:
+        return (await http.get("/readyz")).headers.get("X-Raftberry-Time")
+
+    clock = node.cluster_clock
+    assert clock.wall_ns() <= int(await reported()) <= clock.wall_ns()
+    said = (await http.get("/readyz")).headers["X-Raftberry-Time-Synchronized"]
+    assert said == str(clock.is_synchronized).lower()
+    with node.without_majority():
+        assert await reported() is None
+    monkeypatch.setattr(clock, "_read_own", lambda: None)
+    monkeypatch.setattr(clock, "source", TimeSource.PROVISIONAL)
+    assert await reported() is None
 
 
 async def test_a_quarantined_node_says_why_it_is_not_ready() -> None:
