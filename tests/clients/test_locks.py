@@ -124,6 +124,26 @@ def test_a_holder_gives_up_by_its_own_clock_before_the_key_can_expire(client, cl
             client.put("valve", b"open", lock=lock)
 
 
+def test_a_lock_that_is_lost_is_not_released(client, node, clock):
+    with client.lock("lock", ttl_s=HOUR_S):
+        clock.now_s += 0.81 * HOUR_S
+        node.calls.clear()
+    assert "Transact" not in node.calls
+
+
+def test_a_signal_ends_a_release_that_has_begun_before_it(client, node, monkeypatch, caplog):
+    lock = client.lock("lock", ttl_s=HOUR_S)
+    lock._changing.timeout_s = HOUR_S
+    node.answers["Transact"] = NoLeader("no majority")
+    node.calls.clear()
+    with ThreadPoolExecutor() as pool:
+        release = pool.submit(lock.release)
+        wait_for("a second attempt", lambda: node.calls.count("Transact") > 1)
+        monkeypatch.setattr(raftberry_client.hooks, "_signalled_s", -HOUR_S)
+        release.result(120)
+    assert "left to expire: no answer came in time" in caplog.text
+
+
 def test_a_renewal_counts_from_its_sending_and_a_late_one_brings_no_lock_back(client, clock, monkeypatch):
     terms, put, took_s = [], locks.Lock._put, iter([0.0, 3.0, 3.0])
 

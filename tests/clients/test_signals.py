@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -221,3 +225,142 @@ def test_a_signal_spools_first_and_ends_each_kind_of_program(tmp_path, ending):
     done = subprocess.run(command, cwd=PACKAGE, check=False, capture_output=True, text=True, timeout=HANG_S)
     assert (done.returncode, done.stdout, base.count_if_unlocked(tmp_path / "spool")) == expected, done.stderr
     assert done.stderr == ""
+
+
+IMPORTS = {
+    "a client in a thread": (
+        """
+        import raftberry_grpc
+        def work():
+            global client
+            client = raftberry_grpc.Client("unix:/dev/null/none", spool=sys.argv[1])
+            client.write("door", {"open": 1})
+        (thread := threading.Thread(target=work)).start()
+        thread.join()
+        try:
+            signal.raise_signal(signal.SIGTERM)
+        finally:
+            print("finally")
+        """,
+        (-signal.SIGTERM, "finally\n", 1),
+    ),
+    "a host that passes the signal on": (
+        """
+        from raftberry_grpc import Client
+        earlier = signal.signal(signal.SIGTERM, lambda *_: None)
+        client = Client("unix:/dev/null/none", spool=sys.argv[1])
+        client.write("door", {"open": 1})
+        signal.signal(signal.SIGTERM, earlier)
+        signal.raise_signal(signal.SIGTERM)
+        """,
+        (-signal.SIGTERM, "", 1),
+    ),
+    "no client": (
+        """
+        import raftberry_client
+        try:
+            signal.raise_signal(signal.SIGTERM)
+        finally:
+            print("finally", flush=True)
+        """,
+        (-signal.SIGTERM, "", None),
+    ),
+    "own handlers": (
+        """
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        signal.signal(signal.SIGTERM, lambda *_: print("own"))
+        import raftberry_client
+        signal.raise_signal(signal.SIGHUP)
+        signal.raise_signal(signal.SIGTERM)
+        """,
+        (0, "own\n", None),
+    ),
+    "an import in a thread": (
+        """
+        (thread := threading.Thread(target=__import__, args=["raftberry_grpc"])).start()
+        thread.join()
+        print("raftberry_grpc" in sys.modules, signal.getsignal(signal.SIGTERM).name)
+        """,
+        (0, "True SIG_DFL\n", None),
+    ),
+    "our own commands": (
+        """
+        import appliance.errors
+        print("raftberry_client" in sys.modules)
+        import raftberry_client
+        print(signal.getsignal(signal.SIGTERM).name)
+        """,
+        (0, "False\nSIG_DFL\n", None),
+    ),
+    "a spawned worker of a pool": (
+        """
+        import multiprocessing, raftberry_client
+        if __name__ == "__main__":
+            with multiprocessing.get_context("spawn").Pool(1) as pool:
+                print(pool.apply(signal.getsignal, [signal.SIGTERM]).name)
+        """,
+        (0, "SIG_DFL\n", None),
+    ),
+}
+
+
+def run_program(tmp_path, program, *arguments):
+    (tmp_path / "program.py").write_text(f"import signal, sys, threading\nif True:{program}")
+    command = [sys.executable, tmp_path / "program.py", *arguments]
+    environment = os.environ | {"PYTHONPATH": f"{PACKAGE}:{PACKAGE.parents[1]}"}
+    return subprocess.run(
+        command, env=environment, check=False, capture_output=True, text=True, timeout=HANG_S
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", IMPORTS)
+def test_the_import_installs_the_handler_only_for_a_program_that_has_none(tmp_path, case):
+    (program, expected), spool = IMPORTS[case], tmp_path / "spool"
+    done = run_program(tmp_path, program, spool)
+    spooled = base.count_if_unlocked(spool) if spool.exists() else None
+    assert (done.returncode, done.stdout, spooled) == expected, done.stderr
+
+
+CONTROLLER = """
+        import time, raftberry_client as base
+        from raftberry_grpc import Client, interruptions, locks
+        base.UNWIND_S = locks.CALL_TIMEOUT_S = 3_600
+        interruptions.RELEASE_AFTER_SIGNAL_S = 0.5
+        client = Client(sys.argv[1], spool=None, timeout_s=3_600)
+        try:
+            with client.lock("heater", ttl_s=3_600), client.lock("pump", ttl_s=3_600):
+                print("held", flush=True)
+                sys.stdin.readline()
+                signal.raise_signal(signal.SIGTERM)
+        finally:
+            print("finally")
+"""
+
+
+@pytest.mark.slow
+def test_after_a_signal_a_cluster_that_hangs_keeps_no_finally_from_running(node):
+    command = [sys.executable, "-c", f"import signal, sys\nif True:{CONTROLLER}", node.address]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    may_go_on = threading.Event()
+    with subprocess.Popen(command, cwd=PACKAGE, text=True, **pipes) as program:
+        try:
+            assert program.stdout.readline() == "held\n"
+            # The node's loop stands still from here on.
+            node.run(lambda: asyncio.get_running_loop().call_soon(may_go_on.wait))
+            out, _ = program.communicate("\n", timeout=HANG_S)
+        finally:
+            may_go_on.set()
+            program.kill()
+    assert (program.returncode, out) == (-signal.SIGTERM, "finally\n")
+
+
+def test_after_a_signal_closing_leaves_the_program_half_of_its_time(monkeypatch):
+    timeouts_s, left_s = [], [4.5, 2.0, 0.1, -0.1]
+    outbox = base.Outbox.__new__(base.Outbox)
+    outbox.backlog, outbox._transport = Mock(spool=None), Mock()
+    outbox.delivery = Mock(is_held=False, flush=timeouts_s.append)
+    monkeypatch.setattr(base, "hooks", Mock(is_signalled=True, seconds_left=Mock(side_effect=left_s)))
+    for _ in left_s:
+        outbox._send_rest(10.0)
+    assert timeouts_s == [2.0, 1.0, 0.5, 2.0]

@@ -17,13 +17,14 @@ from client_source.backlog import Backlog
 from client_source.columns import Key
 from client_source.delivery import Delivery
 from client_source.limits import BATCH_BYTES, MEMORY_BYTES_MAX, REPEAT_S, SPOOL_AFTER_S
-from client_source.process_hooks import hooks
+from client_source.process_hooks import UNWIND_S, hooks
 from client_source.reports import Reports
 from client_source.spool import SpoolState
 from client_source.spool_directory import AnySpool, SpoolDirectory
 from client_source.transport import Transport
 
 SEND_AFTER_SIGNAL_S = 2.0
+SEND_AFTER_SIGNAL_S_MIN = 0.5
 
 
 class OutboxState(enum.Enum):
@@ -127,6 +128,9 @@ class Outbox:
         elif hooks.is_signalled:
             can_spool = spool is not None and spool.state is SpoolState.WORKING
             timeout_s = 0.0 if can_spool and delivery.failure else min(timeout_s, SEND_AFTER_SIGNAL_S)
+            if (left_s := hooks.seconds_left(UNWIND_S)) > 0:
+                # A `finally` around the client's `with` needs its share of the time too.
+                timeout_s = min(timeout_s, max(left_s / 2, SEND_AFTER_SIGNAL_S_MIN))
         deadline_s = time.monotonic() + timeout_s
         delivery.finish(timeout_s)
         delivery.flush(timeout_s)

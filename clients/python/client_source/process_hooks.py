@@ -6,6 +6,7 @@ import _thread
 import atexit
 import contextlib
 import enum
+import math
 import os
 import signal
 import sys
@@ -13,10 +14,17 @@ import threading
 import time
 from collections.abc import Iterator
 from types import FrameType
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from client_source.outbox import Outbox
+
+class _Hooked(Protocol):
+    """What the hooks need of an `Outbox`, whose module imports this one."""
+
+    def close(self, timeout_s: float) -> None: ...
+
+    def wake_spooler(self) -> None: ...
+
+    def disown(self) -> None: ...
 
 
 class _Phase(enum.Enum):
@@ -45,28 +53,37 @@ class ProcessHooks:
         self.restart_lock = threading.Lock()
         """Held while a forked child replaces an inherited outbox."""
 
-        self._outboxes: set[Outbox] = set()
-        self._inherited: list[Outbox] = []
+        self._outboxes: set[_Hooked] = set()
+        self._inherited: list[_Hooked] = []
         """Kept from the garbage collector, which would roll back the parent's transaction in a spool."""
 
         self._pid = os.getpid()
         self._signal = 0
+        self._signalled_s = math.inf
         self._phase = _Phase.RUNNING
         self._is_deferring = False
         atexit.register(self._at_exit)
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._disown_all)
+        # The first client may be made in another thread, or while a server such as uvicorn has its own handler, which
+        # passes the signal on to the earlier one. Raftberry's node and commands import this file too.
+        if not hasattr(sys, "raftberry_handles_signals") and not _may_be_pool_worker():
+            self._close_on_signals()
 
     @property
     def is_signalled(self) -> bool:
         return self._phase is not _Phase.RUNNING
 
-    def add(self, outbox: Outbox) -> None:
+    def seconds_left(self, allowed_s: float) -> float:
+        """Return how much is left of a time that begins with the signal. It is infinite without one."""
+        return self._signalled_s + allowed_s - time.monotonic()
+
+    def add(self, outbox: _Hooked) -> None:
         self._outboxes.add(outbox)
         self._close_at_end_of_child()
         self._close_on_signals()
 
-    def remove(self, outbox: Outbox) -> None:
+    def remove(self, outbox: _Hooked) -> None:
         self._outboxes.discard(outbox)
 
     @contextlib.contextmanager
@@ -100,11 +117,12 @@ class ProcessHooks:
                 outbox.close(timeout_s)
         finally:
             if self.is_signalled:
-                self._end_by(self._signal)
+                self._phase = _Phase.ENDING
+                _raise_with_default(self._signal)
 
     def _disown_all(self) -> None:
         self.restart_lock = threading.Lock()
-        self._phase, self._is_deferring = _Phase.RUNNING, False
+        self._phase, self._is_deferring, self._signalled_s = _Phase.RUNNING, False, math.inf
         while self._outboxes:
             self._inherited.append(self._outboxes.pop())
             self._inherited[-1].disown()
@@ -145,14 +163,14 @@ class ProcessHooks:
         if os.getpid() != self._pid or not (self._outboxes or self.is_signalled):
             # Such as a forked helper, which must not unwind through its parent's `with` blocks. A signal can reach it
             # before it has disowned the parent's outboxes.
-            self._end_by(number)
+            _raise_with_default(number)
         elif self._phase is _Phase.ENDING:
-            self._end_by(self._signal)
+            _raise_with_default(self._signal)
         elif self.is_signalled:
             # Under `kv lock`, systemd's signal arrives twice. A second exception would break the clean-up.
             return
         else:
-            self._signal, self._phase = number, _Phase.SIGNALLED
+            self._signal, self._phase, self._signalled_s = number, _Phase.SIGNALLED, time.monotonic()
             for outbox in list(self._outboxes):
                 outbox.wake_spooler()
             # The signal may have interrupted code that holds a lock of the module threading.
@@ -173,12 +191,21 @@ class ProcessHooks:
         time.sleep(UNWIND_S)
         self._close_all()
 
-    def _end_by(self, number: int) -> None:
-        self._signal, self._phase = number, _Phase.ENDING
-        # Only the main thread may do this. From another one, the signal brings it here.
-        with contextlib.suppress(ValueError):
-            signal.signal(number, signal.SIG_DFL)
-        os.kill(os.getpid(), number)
+
+def _raise_with_default(number: int) -> None:
+    """Do what the signal does without a handler. That ends any process but the first of a container."""
+    # Only the main thread may do this. From another one, the signal brings it here.
+    with contextlib.suppress(ValueError):
+        signal.signal(number, signal.SIG_DFL)
+    os.kill(os.getpid(), number)
+
+
+def _may_be_pool_worker() -> bool:
+    """Return whether a handler might let this process outlive `terminate` of its Pool, as `_disown_all` explains."""
+    module = sys.modules.get("multiprocessing.process")
+    process = module.current_process() if module else None
+    # While a spawned child imports the main module, it does not know yet whether it is a daemon.
+    return process is not None and (process.daemon or hasattr(process, "_inheriting"))
 
 
 hooks = ProcessHooks()

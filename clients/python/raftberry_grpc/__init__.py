@@ -11,6 +11,7 @@ The names in `__all__` are the API. The modules are shared with Raftberry's comm
 from __future__ import annotations
 
 import importlib
+import sys
 from typing import TYPE_CHECKING
 
 from raftberry_grpc.errors import (
@@ -30,6 +31,10 @@ from raftberry_grpc.errors import (
 from raftberry_grpc.upstream import prefer_packaged_grpc
 
 prefer_packaged_grpc()
+
+# That file installs the handlers for signals, which only the main thread can do, and `Client` may be loaded in another.
+if not hasattr(sys, "raftberry_handles_signals"):
+    importlib.import_module("raftberry_client")
 
 if TYPE_CHECKING:
     from raftberry_grpc.client import Client

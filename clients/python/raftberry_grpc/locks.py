@@ -20,7 +20,13 @@ from raftberry_grpc import errors, forks, messages
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.discovery import LockNodes
 from raftberry_grpc.failures import NotServed, without_command_advice
-from raftberry_grpc.interruptions import has_other_threads, is_interrupted
+from raftberry_grpc.interruptions import (
+    SIGNAL_POLL_S,
+    has_other_threads,
+    is_interrupted,
+    release_time_left_s,
+    within_release_time,
+)
 from raftberry_grpc.lock_values import lock_holder, new_lock_value
 from raftberry_grpc.records import log
 from raftberry_grpc.refusals import may_try_elsewhere
@@ -41,8 +47,6 @@ FAILOVER_S: Final = 2.75
 
 CALL_TIMEOUT_S: Final = 10.0
 """That of a lock's calls. A program's own timeout is meant for its reads."""
-
-SIGNAL_POLL_S: Final = 0.25
 
 _unowned: set[Lock] = set()
 """The locks that no `with` block may come to release."""
@@ -258,23 +262,26 @@ class Lock:
             if self._is_released.is_set():
                 return
             self._is_released.set()
-            expires_s = self._expires_s
+            # The program must stop acting before a lost lock expires, so it must not wait for the cluster.
+            is_due = _now_s() < self._until_s and release_time_left_s() > 0
             self._until_s = -math.inf
         self._watching.abort()
         with self._changing.clone() as connection:
             connection.prefer_as(self._changing)
-            if _now_s() < expires_s and self._renewing.acquire(blocking=False):
+            if is_due and self._renewing.acquire(blocking=False):
                 connection.take_channels(self._changing)
             # A renewal may still be on its way. It cannot bring a deleted key back.
             self._changing.abort()
-            if _now_s() >= expires_s:
+            if not is_due:
                 return
             try:
-                self._transact(connection, self.revision, deletes=[self.key])
+                with within_release_time(connection.abort):
+                    self._transact(connection, self.revision, deletes=[self.key])
             except errors.ConditionFailed:
                 pass
             except errors.RaftberryError as error:
-                log.warning("the lock %s is left to expire: %s", self.key, without_command_advice(error))
+                why = "no answer came in time" if connection.is_aborted else without_command_advice(error)
+                log.warning("the lock %s is left to expire: %s", self.key, why)
             self._end_loan(connection)
 
     def _end_loan(self, connection: Connection) -> None:
