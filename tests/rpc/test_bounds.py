@@ -9,6 +9,7 @@ import asyncio
 import os
 import socket
 import struct
+import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import Any, Final
@@ -21,6 +22,7 @@ from appliance.api import server as client_port
 from appliance.api.connections import ConnectionWatch
 from appliance.peers import wire
 from appliance.rpc import Call, Server
+from tests.rpc.http2 import frame
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes.fromhex("000000040000000000")
 SETTINGS: Final = 4
@@ -130,6 +132,45 @@ async def test_a_connection_without_a_call_is_sent_goaway() -> None:
     async with serving("client", max_connection_idle_ms=100) as where:
         (kinds,) = await asyncio.to_thread(lambda: until_closed([greeted(where)]))
     assert GOAWAY in kinds
+
+
+def answer_to_pings(port: int, count: int | None) -> bytes:
+    """Send each ping after the answer to the last. Return the reason of a GOAWAY, or nothing if all are answered."""
+    connection, ping = greeted(port), frame(PING, bytes(8))
+    connection.sendall(ping)
+    answered = 0
+    for kind, payload in frames(connection):
+        if kind == GOAWAY:
+            return payload[8:]
+        if kind == PING and payload == bytes(8):
+            answered += 1
+            if answered == count:
+                return b""
+            time.sleep(0.01)
+            with suppress(ConnectionError):
+                connection.sendall(ping)
+    raise AssertionError("the connection was closed without a reason")
+
+
+ANY_PING_INTERVAL: Final = {
+    "min_ping_interval_without_data_ms": 0,
+    "min_recv_ping_interval_without_data_ms": 0,
+}
+
+
+async def test_a_client_without_a_call_may_ping() -> None:
+    async with serving("client", **ANY_PING_INTERVAL) as where:
+        assert await asyncio.to_thread(answer_to_pings, where, 6) == b""
+
+
+async def test_a_client_that_pings_too_often_is_sent_goaway() -> None:
+    async with serving("client") as where:
+        assert await asyncio.to_thread(answer_to_pings, where, None) == b"too_many_pings"
+
+
+async def test_pings_keep_no_idle_connection_open() -> None:
+    async with serving("client", max_connection_idle_ms=100, **ANY_PING_INTERVAL) as where:
+        assert await asyncio.to_thread(answer_to_pings, where, None) == b"connection idle"
 
 
 async def test_a_client_is_told_how_many_concurrent_calls_it_may_have() -> None:
