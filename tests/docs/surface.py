@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 import click
 import msgspec
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FileDescriptor
-from google.protobuf.descriptor_pb2 import FieldDescriptorProto
+from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto, FieldDescriptorProto
 
 import api.v1
 import raftberry.v1
@@ -104,12 +104,25 @@ def of_proto_file(file: FileDescriptor) -> Iterator[Fact]:
             response = "stream " * method.server_streaming + method.output_type.full_name
             yield Fact(service.full_name, method.name)
             yield Fact(service.full_name, method.name, f"takes {request}, gives {response}")
+            yield Fact(service.full_name, method.name, f"idempotency {method.GetOptions().idempotency_level}")
     for kind in (*file.message_types_by_name.values(), *file.enum_types_by_name.values()):
         yield from _of_proto_type(kind)
+    # Generated code takes the names of its modules and packages from these.
+    options = " ".join(str(file.GetOptions()).split())
+    for name in (*file.services_by_name, *file.message_types_by_name, *file.enum_types_by_name):
+        yield Fact(file.package, name, f"in {file.name} with [{options}]")
+
+
+def _reservations_of(kind: Descriptor | EnumDescriptor) -> Iterator[Fact]:
+    source = EnumDescriptorProto() if isinstance(kind, EnumDescriptor) else DescriptorProto()
+    kind.CopyToProto(source)
+    for one in (*source.reserved_name, *(f"{span.start} to {span.end}" for span in source.reserved_range)):
+        yield Fact(kind.full_name.rpartition(".")[0], kind.name, f"reserves {one}")
 
 
 def _of_proto_type(kind: Descriptor | EnumDescriptor) -> Iterator[Fact]:
     yield Fact(kind.full_name.rpartition(".")[0], kind.name)
+    yield from _reservations_of(kind)
     if isinstance(kind, EnumDescriptor):
         for value in kind.values:
             yield Fact(kind.full_name, value.name)
@@ -125,6 +138,8 @@ def _of_proto_type(kind: Descriptor | EnumDescriptor) -> Iterator[Fact]:
         label = "repeated " if field.is_repeated else "optional " if field.has_presence else ""
         yield Fact(kind.full_name, field.name)
         yield Fact(kind.full_name, field.name, f"number {field.number}, {label}{of}")
+        oneof = field.containing_oneof.name if field.containing_oneof else "none"
+        yield Fact(kind.full_name, field.name, f"{field.json_name} in JSON, oneof {oneof}")
     for nested in (*kind.nested_types, *kind.enum_types):
         yield from _of_proto_type(nested)
 

@@ -1,4 +1,7 @@
-"""The changelog names whatever a release has offered to programs, and this version has removed or changed."""
+"""The changelog names whatever a release has offered to programs, and this version has removed or changed.
+
+The gRPC API may only grow.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from collections.abc import Iterable
 import click
 import msgspec
 import pytest
+from google.protobuf import text_format
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 
@@ -109,6 +113,60 @@ def test_the_changelog_names_each_removal_and_changed_default_since_a_release(re
 def test_the_previous_release_is_recorded() -> None:
     """The first section of the changelog is that of the version in the making."""
     assert re.findall(r"^## (.+)", CHANGELOG, re.MULTILINE)[1] in RELEASES
+
+
+def broken_api(before: set[Fact], now: set[Fact]) -> list[Fact]:
+    """Return what `buf breaking` would refuse by its strictest rules, those for files."""
+    return sorted(fact for fact in before - now if fact.owner.startswith(("raftberry.v1", "api.v1")))
+
+
+@pytest.mark.slow
+def test_the_api_of_the_previous_release_has_only_grown() -> None:
+    before = recorded(RELEASES[re.findall(r"^## (.+)", CHANGELOG, re.MULTILINE)[1]])
+
+    assert Fact("raftberry.v1", "Readings", "reserves 3 to 4") in before
+    assert broken_api(before, surface()) == []
+
+
+API = """
+    name: "a.proto" package: "raftberry.v1" syntax: "proto3" options { go_package: "v1" }
+    message_type {
+        name: "Ask" oneof_decl { name: "span" } reserved_range { start: 8 end: 9 } reserved_name: "old"
+        field { name: "hours" number: 2 type: TYPE_INT64 oneof_index: 0 }
+        field { name: "limit" number: 1 type: TYPE_INT64 json_name: "limit" }
+    }
+    enum_type { name: "Kind" value { name: "KIND_NONE" number: 0 } value { name: "KIND_ONE" number: 1 } }
+    service { name: "Service" method { name: "Get" input_type: "Ask" output_type: "Ask" } }
+"""
+
+
+def api(text: str) -> set[Fact]:
+    file = text_format.Parse(text, FileDescriptorProto())
+    return set(of_proto_file(DescriptorPool().AddSerializedFile(file.SerializeToString())))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_breaking"),
+    [
+        ("a.proto", "b.proto", True),
+        ('go_package: "v1"', 'go_package: "v2"', True),
+        ('"span"', '"range"', True),
+        ('json_name: "limit"', 'json_name: "most"', True),
+        ('json_name: "limit"', "label: LABEL_REPEATED", True),
+        ("number: 1 type: TYPE_INT64", "number: 1 type: TYPE_INT32", True),
+        ("reserved_range { start: 8 end: 9 }", "", True),
+        ('reserved_name: "old"', "", True),
+        ("KIND_ONE", "KIND_FIRST", True),
+        ('"Get"', '"Fetch"', True),
+        ('output_type: "Ask"', 'output_type: "Ask" server_streaming: true', True),
+        ('output_type: "Ask"', 'output_type: "Ask" options { idempotency_level: IDEMPOTENT }', True),
+        ('"limit" }', '"limit" } field { name: "more" number: 3 type: TYPE_BOOL }', False),
+        ('"old"', '"old" reserved_name: "older"', False),
+    ],
+)
+def test_a_change_of_the_api_passes_only_if_it_adds(old: str, new: str, is_breaking: bool) -> None:
+    assert old in API
+    assert bool(broken_api(api(API), api(API.replace(old, new)))) == is_breaking
 
 
 def command(*parameters: click.Parameter, name: str = "set") -> Iterable[Fact]:
