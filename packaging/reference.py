@@ -32,9 +32,12 @@ LEAD: Final = """\
 # API reference
 
 This page lists the gRPC API. A sensor needs only [ReadingService](#readingservice), and
-[KeyValueService](#keyvalueservice) if it uses keys. The other services manage the cluster. The end of the page explains
+[KeyValueService](#keyvalueservice) if it uses keys. The other services manage the cluster. Then come
 [the rules for writers](#rules-for-writers), [the errors](#errors), and how to call a node
 [without .proto files](#by-reflection).
+
+Your programs can rely on all that is not marked *Internal*: later releases keep its names, numbers and meaning.
+[Internal calls](#internal-calls) come last on this page, and internal fields last in their message.
 
 [gRPC in other languages](../write/grpc.md) has whole programs, and
 [the table of rights](security.md#who-may-do-what) says which rights a call
@@ -126,6 +129,18 @@ If one series is the cause of a refused write, the metadata names it by `sensor`
 NaN and infinities are values like any other: accepted and kept. Aggregates skip NaN.
 """
 
+INTERNAL: Final = "Internal."
+"""The word with which the comment of a service, a method or a field begins if it is not meant for users' programs."""
+
+INTERNAL_LEAD: Final = """\
+## Internal calls
+
+These calls and their messages serve only Raftberry's own commands, pages, forwarder and SDK. What they do may change
+with any release, so don't use them in your programs.
+"""
+
+Comments = dict[tuple[int, ...], str]
+
 _SCALARS: Final = {
     number: name.removeprefix("TYPE_").lower() for name, number in FieldDescriptorProto.Type.items()
 }
@@ -141,7 +156,16 @@ def main() -> None:
 
 def render() -> str:
     """Return the page."""
-    return "\n".join([LEAD, *(line for file in read_files() for line in describe(file)), APPENDIX])
+    files = read_files()
+    public = public_types(files)
+    lines = [LEAD]
+    for file in files:
+        if part := list(describe(file, public, is_internal=False)):
+            lines += [f"\n## {file.name}\n", *part]
+    lines += [APPENDIX, INTERNAL_LEAD]
+    for file in files:
+        lines += describe(file, public, is_internal=True)
+    return "\n".join(lines)
 
 
 def read_files() -> list[FileDescriptorProto]:
@@ -160,23 +184,66 @@ def read_files() -> list[FileDescriptorProto]:
     return [*first, *(files[name] for name in sorted(files))]
 
 
-def describe(file: FileDescriptorProto) -> Iterator[str]:
-    """Describe the services, messages and enumerations of one file, in that order."""
+def comments_of(file: FileDescriptorProto) -> Comments:
+    """Return the comments by their paths. An internal service passes its mark on to its methods."""
     comments = {
         tuple(location.path): location.leading_comments.strip() or location.trailing_comments.strip()
         for location in file.source_code_info.location
     }
-    yield f"\n## {file.name}\n"
     for at, service in enumerate(file.service):
-        yield f"### {service.name}\n"
-        yield from paragraph(comments.get((_SERVICE, at), ""))
-        for number, method in enumerate(service.method):
-            yield method_item(method, comments.get((_SERVICE, at, 2, number), ""))
-        yield ""
+        if comments[_SERVICE, at].startswith(INTERNAL):
+            for number in range(len(service.method)):
+                comments[_SERVICE, at, 2, number] = f"{INTERNAL} {comments[_SERVICE, at, 2, number]}"
+    return comments
+
+
+def public_types(files: list[FileDescriptorProto]) -> set[str]:
+    """Return the names of the top-level types that a method without the mark can take or answer."""
+    messages = {message.name: message for file in files for message in file.message_type}
+    public: set[str] = set()
+
+    def add(type_name: str) -> None:
+        name = type_name.removeprefix(PACKAGE).partition(".")[0]
+        if name not in public:
+            public.add(name)
+            if name in messages:
+                add_fields(messages[name])
+
+    def add_fields(message: DescriptorProto) -> None:
+        for field in message.field:
+            add(field.type_name)
+        for nested in message.nested_type:
+            add_fields(nested)
+
+    for file in files:
+        comments = comments_of(file)
+        for at, service in enumerate(file.service):
+            for number, method in enumerate(service.method):
+                if not comments[_SERVICE, at, 2, number].startswith(INTERNAL):
+                    add(method.input_type)
+                    add(method.output_type)
+    return public
+
+
+def describe(file: FileDescriptorProto, public: set[str], *, is_internal: bool) -> Iterator[str]:
+    """Describe the public or the internal services, messages and enumerations of one file, in that order."""
+    comments = comments_of(file)
+    for at, service in enumerate(file.service):
+        methods = [
+            method_item(method, comments[_SERVICE, at, 2, number])
+            for number, method in enumerate(service.method)
+            if comments[_SERVICE, at, 2, number].startswith(INTERNAL) == is_internal
+        ]
+        if comments[_SERVICE, at].startswith(INTERNAL) == is_internal:
+            yield from (f"### {service.name}\n", *paragraph(comments[_SERVICE, at]), *methods, "")
+        elif methods:
+            yield from (f"### Internal calls of {service.name}\n", *methods, "")
     for at, message in enumerate(file.message_type):
-        yield from describe_message(message, (_MESSAGE, at), comments)
+        if (message.name not in public) == is_internal:
+            yield from describe_message(message, (_MESSAGE, at), comments)
     for at, enum in enumerate(file.enum_type):
-        yield from describe_enum(enum, (_ENUM, at), comments)
+        if (enum.name not in public) == is_internal:
+            yield from describe_enum(enum, (_ENUM, at), comments)
 
 
 def method_item(method: MethodDescriptorProto, comment: str) -> str:
@@ -186,7 +253,7 @@ def method_item(method: MethodDescriptorProto, comment: str) -> str:
 
 
 def describe_message(
-    message: DescriptorProto, path: tuple[int, ...], comments: dict[tuple[int, ...], str], scope: str = ""
+    message: DescriptorProto, path: tuple[int, ...], comments: Comments, scope: str = ""
 ) -> Iterator[str]:
     """Describe a message and its nested types. `scope` names the enclosing messages, as in `Outer.`."""
     name = scope + message.name
@@ -196,8 +263,8 @@ def describe_message(
         yield "No fields.\n"
         return
     entries = {f"{nested.name}": nested for nested in message.nested_type if nested.options.map_entry}
-    for at, field in enumerate(message.field):
-        comment = comments.get((*path, 2, at), "")
+    fields = [(field, comments.get((*path, 2, at), "")) for at, field in enumerate(message.field)]
+    for field, comment in sorted(fields, key=lambda pair: pair[1].startswith(INTERNAL)):
         yield list_item(f"`{field.name}` = {field.number}, {type_of(field, entries)}", comment)
     yield ""
     for at, nested in enumerate(message.nested_type):
@@ -219,7 +286,7 @@ def type_of(field: FieldDescriptorProto, entries: dict[str, DescriptorProto]) ->
 
 
 def describe_enum(
-    enum: EnumDescriptorProto, path: tuple[int, ...], comments: dict[tuple[int, ...], str], scope: str = ""
+    enum: EnumDescriptorProto, path: tuple[int, ...], comments: Comments, scope: str = ""
 ) -> Iterator[str]:
     yield f"### {scope}{enum.name}\n"
     yield from paragraph(comments.get(path, ""))

@@ -154,6 +154,24 @@ def test_no_two_types_of_the_api_share_a_heading() -> None:
     assert [anchor for anchor in anchors_of(page) if re.search(r"-\d+$", anchor)] == []
 
 
+def test_internal_calls_and_fields_come_last_and_are_marked() -> None:
+    page = (ROOT / "docs/reference/api.md").read_text("utf-8")
+    public, internal = page.split("\n## Internal calls\n")
+    public_calls, internal_calls = (
+        re.findall(r"^- `(\w+)` takes (.*)", one, re.MULTILINE) for one in (public, internal)
+    )
+    protos = "".join(path.read_text("utf-8") for path in (ROOT / "proto/raftberry/v1").glob("*.proto"))
+
+    assert sorted(name for name, _ in public_calls + internal_calls) == sorted(
+        re.findall(r"\brpc (\w+)\(", protos)
+    )
+    assert {": Internal." in text for _, text in public_calls} == {False}
+    assert {": Internal." in text for _, text in internal_calls} == {True}
+    assert "### AddMarksRequest" in internal
+    assert not re.search(r": Internal\..*\n- (?!.*: Internal\.)", public)
+    assert set(re.findall(r"\]\(#([\w-]+)\)", public)) - set(anchors_of(public)) == {"internal-calls"}
+
+
 def test_the_reference_of_the_api_begins_with_the_service_for_sensors() -> None:
     page = (ROOT / "docs/reference/api.md").read_text("utf-8")
     assert re.findall(r"^### (.+)", page, re.MULTILINE)[0] == "ReadingService"
