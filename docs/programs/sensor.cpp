@@ -1,22 +1,23 @@
-// Measures ten times a second, and keeps the readings in memory until the cluster has them.
+// Measures ten times a second, and keeps the readings in a file until the cluster has them.
 //   RAFTBERRY_TOKEN=rbt1_… ./sensor [HOST:PORT]
 #include <grpcpp/grpcpp.h>
 
 #include <chrono>
 #include <cstdlib>
-#include <deque>
+#include <filesystem>
 #include <fstream>
 #include <iomanip>
 #include <iostream>
 #include <mutex>
+#include <sstream>
 #include <thread>
 
 #include "raftberry/v1/reading.grpc.pb.h"
 
 using namespace std::chrono_literals;
+namespace fs = std::filesystem;
 namespace pb = raftberry::v1;
 
-constexpr size_t kQueueMax = 1'000'000;
 constexpr int kBatchMax = 10'000;
 constexpr char kServiceConfig[] = R"({
   "loadBalancingConfig": [{"round_robin": {}}],
@@ -32,13 +33,7 @@ constexpr char kServiceConfig[] = R"({
   }]
 })";
 
-struct Reading {
-  int64_t time_ns;
-  double value;
-};
-
-std::deque<Reading> queue;
-std::mutex queue_mutex;
+std::mutex waiting_mutex;  // guards waiting.txt
 
 [[noreturn]] void Fail(const std::string& message) {
   std::cerr << message << std::endl;
@@ -49,11 +44,13 @@ void Measure() {
   for (auto next = std::chrono::steady_clock::now();; next += 100ms) {
     std::this_thread::sleep_until(next);
     double value = 20 + drand48();  // read your sensor here
-    Reading reading{std::chrono::system_clock::now().time_since_epoch() / 1ns, value};
-    std::cout << reading.time_ns << ' ' << std::setprecision(17) << value << std::endl;
-    std::lock_guard lock(queue_mutex);
-    if (queue.size() < kQueueMax) queue.push_back(reading);
-    else std::cerr << "the queue is full: a reading is lost\n";
+    std::ostringstream line;
+    line << std::chrono::system_clock::now().time_since_epoch() / 1ns << ' ' << std::setprecision(17) << value;
+    std::cout << line.str() << std::endl;
+    std::lock_guard lock(waiting_mutex);
+    std::ofstream file("waiting.txt", std::ios::app);
+    // A line that a power cut has torn lacks the semicolon.
+    if (!(file << '\n' << line.str() << ';' << std::flush)) Fail("cannot write waiting.txt");
   }
 }
 
@@ -74,33 +71,19 @@ std::shared_ptr<grpc::Channel> Connect(const char* target, const char* token) {
   return grpc::CreateCustomChannel(target, credentials, arguments);
 }
 
-int main(int argc, char** argv) {
-  const char* target = argc > 1 ? argv[1] : "raftberry-cluster.local:7440";
-  auto client = pb::ReadingService::NewStub(Connect(target, std::getenv("RAFTBERRY_TOKEN")));
-  std::thread(Measure).detach();
-
+// A reading with its own time counts once, however often it is sent.
+void Send(pb::ReadingService::Stub& client, pb::Readings& batch) {
+  batch.set_sensor("greenhouse");
+  batch.set_metric("temperature");
   pb::WriteRequest request;
-  pb::Readings* batch = request.add_readings();
-  batch->set_sensor("greenhouse");
-  batch->set_metric("temperature");
-  while (true) {
-    std::this_thread::sleep_for(500ms);
-    {
-      std::lock_guard lock(queue_mutex);
-      for (; !queue.empty() && batch->value_size() < kBatchMax; queue.pop_front()) {
-        batch->add_time_unix_nano(queue.front().time_ns);
-        batch->add_value(queue.front().value);
-      }
-    }
-    if (batch->value().empty()) continue;
-    // A reading with its own time counts once, however often it is sent.
+  *request.add_readings() = batch;
+  while (!batch.value().empty()) {
     grpc::ClientContext context;
     pb::WriteResponse response;
-    grpc::Status status = client->Write(&context, request, &response);
+    grpc::Status status = client.Write(&context, request, &response);
     switch (status.error_code()) {
       case grpc::OK:
-        batch->clear_time_unix_nano();
-        batch->clear_value();
+        batch.Clear();
         break;
       case grpc::INVALID_ARGUMENT:
       case grpc::FAILED_PRECONDITION:
@@ -108,6 +91,39 @@ int main(int argc, char** argv) {
         Fail(status.error_message());
       default:
         std::cerr << "will retry: " << status.error_message() << '\n';
+        std::this_thread::sleep_for(500ms);
     }
+  }
+}
+
+void Deliver(pb::ReadingService::Stub& client) {
+  std::ifstream file("sending.txt");
+  pb::Readings batch;
+  for (std::string line; std::getline(file, line);) {
+    int64_t time_ns;
+    double value;
+    char end;
+    if (std::istringstream fields(line); fields >> time_ns >> value >> end && end == ';') {
+      batch.add_time_unix_nano(time_ns);
+      batch.add_value(value);
+    }
+    if (batch.value_size() == kBatchMax) Send(client, batch);
+  }
+  if (!file.eof()) Fail("cannot read sending.txt");
+  Send(client, batch);
+  fs::remove("sending.txt");
+}
+
+int main(int argc, char** argv) {
+  const char* target = argc > 1 ? argv[1] : "raftberry-cluster.local:7440";
+  auto client = pb::ReadingService::NewStub(Connect(target, std::getenv("RAFTBERRY_TOKEN")));
+  std::thread(Measure).detach();
+  while (true) {
+    std::this_thread::sleep_for(500ms);
+    if (!fs::exists("sending.txt") && fs::exists("waiting.txt")) {
+      std::lock_guard lock(waiting_mutex);
+      fs::rename("waiting.txt", "sending.txt");
+    }
+    if (fs::exists("sending.txt")) Deliver(*client);
   }
 }

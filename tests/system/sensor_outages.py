@@ -46,7 +46,7 @@ EXAMPLES: Final = {
     "python": Example("sensor.py", "soil", ("/usr/bin/python3", "-su", "sensor.py")),
     "node": Example("write.js", "humidity", ("node", "write.js", *NODES), "Node", survives_a_kill=True),
     "go": Example("main.go", "light", ("./sensor", *NODES), "Go", survives_a_kill=True),
-    "cpp": Example("sensor.cpp", "temperature", ("./sensor", TARGET), "C++"),
+    "cpp": Example("sensor.cpp", "temperature", ("./sensor", TARGET), "C++", survives_a_kill=True),
 }
 
 
