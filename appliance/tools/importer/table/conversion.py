@@ -19,7 +19,7 @@ from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import Holds
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.mixed_cells import Guesses, mark_texts
-from appliance.tools.importer.table.mixing import DeviceGuard, MixingGuard
+from appliance.tools.importer.table.mixing import DeviceGuard, MixingGuard, TurnGuard
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_sources import Origins, RowSources
 from appliance.tools.importer.table.row_times import RowTimes
@@ -72,6 +72,7 @@ class Converter:
         )
         self._mixing = MixingGuard(plan, options)
         self._devices = DeviceGuard(plan, options)
+        self._turns = TurnGuard(plan, options)
         self._guesses = Guesses(collected)
         self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
@@ -96,6 +97,7 @@ class Converter:
         self._mixing.check(block, good, sources, times)
         self._devices.add(block, good, sources, times)
         self._sources.note_times(sources[good], times[good])
+        numbers: dict[int, NDArray[np.float64]] = {}
         for number, column in enumerate(self.plan.columns.values):
             cells = block.columns[column.column_index]
             if cells.cells == [""]:
@@ -144,6 +146,11 @@ class Converter:
                     values.have_fractions(), cells, block, where, "is not a whole number of 64 bits"
                 )
             self._collected.add(series, times[good], values.at(cells.rows[good]))
+            if self._turns.wants(number):
+                numbers[number] = np.where(values.are(CellState.NUMBER), values.numbers, np.nan)[
+                    cells.rows[good]
+                ]
+        self._turns.add(block, good, sources, times, numbers)
 
     def _trace(
         self,
@@ -187,6 +194,7 @@ class Converter:
     def finish(self) -> tuple[str, ...]:
         """Run the checks that need all rows, and return notes for the user, some of them "". Raises FileRefused."""
         warnings = (*self._devices.finish(), *self._times.warnings())
+        self._turns.finish()
         self.is_doubtful = bool(warnings)
         return (
             *warnings,

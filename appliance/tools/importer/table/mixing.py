@@ -10,9 +10,11 @@ import numpy as np
 from msgspec import Struct, field
 from numpy.typing import NDArray
 
+from appliance.names.from_tags import switch_value
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import GAPS
-from appliance.tools.importer.refusal import FileRefused, Remedy, quoted
+from appliance.tools.importer.refusal import FileRefused, Remedy, column_label, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import differs_in_nearly_every_row
 from appliance.tools.importer.table.columns import ROW_NUMBERS
@@ -65,6 +67,27 @@ DEVICES_MAX: Final = 1_000
 
 COUNTER_SHARE: Final = 0.9
 """A column `id` or `idx` is a row counter if it grows by one in more than this fraction of the rows. It may restart."""
+
+TURN_TEXTS_MAX: Final = 64
+TURN_ROWS: Final = 2_000
+TURN_VALUE_COLUMNS: Final = 16
+"""The most texts that take turns, the rows at each end of a table's time that are examined for them, and the columns of
+numbers. They bound time and memory."""
+
+TURNS_MIN: Final = 5
+FAR_MORE: Final = 4
+FOLLOWING_SHARE: Final = 0.85
+"""Numbers follow a text if, in this share of at least TURNS_MIN turns, they are FAR_MORE times as far from the row
+before as from the text's own last row. One turn in seven is so by chance."""
+
+SWITCHING_SHARE: Final = 0.3
+"""Two sensors that report at random times change the text in up to half of the rows. A state mostly lasts longer."""
+
+PACE_TOLERANCE: Final = 0.2
+"""The fraction by which a steady interval may differ from the one before it."""
+
+ROUND_SHARE: Final = 0.02
+"""Rows that are closer than this fraction of a text's own interval are one round of readings."""
 
 
 class _Difference(NamedTuple):
@@ -297,3 +320,123 @@ class DeviceGuard:
                     f"warning: {refusal} --sensor-column {shell_word(column.name)} makes series of each"
                 )
         return warnings
+
+
+class TurnGuard:
+    """Refuses a table in which the few texts of a skipped column take turns, and a column of numbers follows them.
+
+    It needs neither equal times nor a telling name. It examines the earliest and the latest rows, in the order of time.
+    """
+
+    def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
+        self._names = names = plan.layout.names
+        self._value_names = [column.name for column in plan.columns.values[:TURN_VALUE_COLUMNS]]
+        self._codes: dict[int, dict[str, int]] = {}
+        """For each column that may still name sensors, the number of each of its texts."""
+
+        # The other forms say themselves which columns name a series.
+        if plan.layout.form is TableForm.OTHER and not plan.layout.sensors:
+            left_out = plan.columns.left_out
+            self._codes = {index: {} for index in left_out if not options.leaves_out(names[index], index)}
+        self._texts = {index: np.empty(0, np.intp) for index in self._codes}
+        self._sources = np.empty(0, np.intp)
+        self._times = np.empty(0, np.int64)
+        self._numbers = np.empty((len(self._value_names), 0))
+
+    def wants(self, value_column: int) -> bool:
+        """Return whether `add` needs the numbers of a column, which is given by its place among those of values."""
+        return bool(self._codes) and value_column < len(self._value_names)
+
+    def add(
+        self,
+        block: Block,
+        good: NDArray[np.intp],
+        sources: NDArray[np.intp],
+        times: NDArray[np.int64],
+        numbers: dict[int, NDArray[np.float64]],
+    ) -> None:
+        """Sample the valid rows (`good`) of a block. numbers: those of these rows by column, with NaN for none."""
+        if not self._codes:
+            return
+        all_times = np.append(self._times, times[good])
+        kept = np.argsort(all_times, kind="stable")
+        kept = np.delete(kept, slice(TURN_ROWS, max(len(kept) - TURN_ROWS, 0)))
+        for index, codes in list(self._codes.items()):
+            column = block.columns[index]
+            found = [codes.setdefault(cell.strip(), len(codes)) for cell in column.cells]
+            if len(codes) > TURN_TEXTS_MAX:
+                del self._codes[index]
+            else:
+                added = np.array(found, np.intp)[column.rows[good]]
+                self._texts[index] = np.append(self._texts[index], added)[kept]
+        self._times = all_times[kept]
+        self._sources = np.append(self._sources, sources[good])[kept]
+        added_numbers = np.full((len(self._value_names), len(good)), np.nan)
+        for place, values in numbers.items():
+            added_numbers[place] = values
+        self._numbers = np.hstack((self._numbers, added_numbers))[:, kept]
+
+    def finish(self) -> None:
+        """Raise FileRefused if a column of numbers follows texts that take turns."""
+        for index, codes in self._codes.items():
+            cells = list(codes)
+            is_name = np.array([_may_be_name(cell) for cell in cells], np.bool_)[self._texts[index]]
+            # A column of occasional notes is mostly empty.
+            if 2 * is_name.sum() <= len(is_name):
+                continue
+            for end in (slice(TURN_ROWS), slice(-TURN_ROWS, None)):
+                for value_name, numbers in zip(self._value_names, self._numbers, strict=True):
+                    rows = np.arange(len(is_name))[end][(is_name & np.isfinite(numbers))[end]]
+                    rows = rows[np.argsort(self._sources[rows], kind="stable")]
+                    columns = self._sources[rows], self._times[rows], self._texts[index][rows], numbers[rows]
+                    if pair := _followed_texts(*columns):
+                        both = " and ".join(quoted(cells[code]) for code in sorted(pair))
+                        evidence = (
+                            f"{both} take turns in column {quoted(self._names[index])}, and the numbers in "
+                            f"{column_label(value_name)} change with them"
+                        )
+                        raise _may_name_sensors(self._names[index], evidence)
+
+
+def _may_be_name(cell: str) -> bool:
+    return any(map(str.isalpha, cell)) and cell.lower() not in GAPS and switch_value(cell) is None
+
+
+def _followed_texts(
+    sources: NDArray[np.intp], times: NDArray[np.int64], texts: NDArray[np.intp], numbers: NDArray[np.float64]
+) -> tuple[int, int] | None:
+    """Return two texts that take turns while the numbers follow them. The rows are sorted by source and time."""
+    keys = sources * TURN_TEXTS_MAX + texts
+    order = np.argsort(keys, kind="stable")
+    is_same = keys[order[1:]] == keys[order[:-1]]
+    # For each row, the last one with its text.
+    own = np.full(len(keys), -1)
+    own[order[1:][is_same]] = order[:-1][is_same]
+    rows = np.flatnonzero(own >= 0)
+    turns = rows[own[rows] != rows - 1]
+    has_repeats = len(turns) < len(rows)
+    gaps = np.diff(times.astype(np.float64), prepend=np.nan)
+    own_gaps = np.where(own >= 0, times.astype(np.float64) - times[own], np.nan)
+    # The names of days and months return too, and numbers may follow them.
+    turns = turns[(gaps[turns] < 20 * HOUR_NS) | (own_gaps[turns] < 6 * DAY_NS)]
+    if len(turns) < TURNS_MIN:
+        return None
+    # Sensors keep a pace each, report independently, or are read in rounds. A state or a wind direction is logged at
+    # one pace whatever its text, or whenever it changes.
+    keep_pace = _are_mostly_alike(own_gaps[turns], own_gaps[own[turns]])
+    are_rounds = 3 * np.sum(gaps[turns] < ROUND_SHARE * own_gaps[turns]) > len(turns)
+    are_independent = has_repeats and not _are_mostly_alike(gaps[rows], gaps[rows - 1])
+    if not (keep_pace or (len(turns) >= SWITCHING_SHARE * len(rows) and (are_rounds or are_independent))):
+        return None
+    with np.errstate(over="ignore"):
+        from_before, from_own = (np.abs(numbers[turns] - numbers[other]) for other in (turns - 1, own[turns]))
+        follows = from_before > FAR_MORE * from_own
+    counts = np.bincount(texts[turns])
+    is_followed = (counts >= TURNS_MIN) & (np.bincount(texts[turns], follows) >= FOLLOWING_SHARE * counts)
+    for row in turns[follows & is_followed[texts[turns]]][:1]:
+        return int(texts[row - 1]), int(texts[row])
+    return None
+
+
+def _are_mostly_alike(gaps: NDArray[np.float64], earlier_gaps: NDArray[np.float64]) -> bool:
+    return bool(2 * np.sum(np.abs(gaps - earlier_gaps) <= PACE_TOLERANCE * gaps) > len(gaps))
