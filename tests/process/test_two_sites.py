@@ -79,6 +79,34 @@ def test_a_site_keeps_its_series_through_auto_forward_and_a_restore(tmp_path: Pa
             correct(spare, 3.5)
 
 
+@pytest.mark.parametrize("option", ["--no-raw", "--raw"])
+def test_a_restored_site_gets_back_the_values_that_it_had(tmp_path: Path, option: str) -> None:
+    site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
+    backup, gap, late = (tmp_path / name for name in ("site.backup", "gap.csv", "late.csv"))
+    with site, centre:
+        for node in (site, centre):
+            node.serve()
+        site.command("write", "meter", "wh", "1000", "--integer", "--time", "2024-01-01T01:00:00Z")
+        site.command("correction", "convert", "meter", "wh", "--factor", "0.001")
+        # This series has no reading in the backup.
+        site.command("write", "hall", "t", "0", "--time", "2023-01-01T01:00:00Z")
+        site.command(
+            "correction", "convert", "hall", "t", "--offset", "-273.15", "--start", "2024-01-01T00:00:00Z"
+        )
+        site.command("backup", str(backup))
+        site.command("write", "meter", "wh", "2001", "--integer", "--time", "2024-01-01T02:00:00Z")
+        site.command("write", "hall", "t", "294.3", "--time", "2024-01-01T02:00:00Z")
+        site.command("forward", url_of(centre), "--tag", "site=a", "--once", option)
+        had = exported(site, "--raw")
+        site.kill()
+        centre.command("export", str(gap), "--tag", "site=a")
+        centre.command("export", str(late), "--tag", "site=a", "--start", "2024-01-01T02:00:00Z")
+        with restored(backup, tmp_path / "spare" / "data") as spare:
+            assert "Add --no-raw" in spare.command("import", str(late), "--yes", status=1).stderr
+            spare.command("import", str(gap))
+            assert exported(spare, "--raw") == had
+
+
 def test_integers_arrive_exactly_and_as_integers_or_are_counted(tmp_path: Path) -> None:
     site, centre = (Node(name, tmp_path / name / "data") for name in ("site", "centre"))
     with site, centre:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
+from enum import Enum, auto
 from typing import NamedTuple
 
 import numpy as np
@@ -22,16 +23,25 @@ from appliance.rpc.methods import LIST_CORRECTIONS, QUERY
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX
 from appliance.times.text import format_time
 from appliance.tools.importer.collected import CollectedSeries
+from appliance.tools.importer.conversions import Conversions
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import quoted
 from appliance.tools.importer.text_spool import TextSpool
+from appliance.tsdb.corrections import Correction
 from raftberry.v1 import correction_pb2, reading_pb2
-from raftberry.v1.reading_pb2 import Correction
 from raftberry_grpc.connection import Connection
 
 Mask = NDArray[np.bool_]
 Key = tuple[str, str, bool]
 """Sensor, metric, and whether the series holds text."""
+
+
+class Values(Enum):
+    """What a file holds of readings that a correction converts."""
+
+    RAW = auto()
+    CONVERTED = auto()
+    UNKNOWN = auto()
 
 
 class Compared(NamedTuple):
@@ -63,14 +73,21 @@ class Comparison:
             with suppress(PermissionDenied):
                 for part in connection.collect(LIST_CORRECTIONS, correction_pb2.ListCorrectionsRequest()):
                     for one in part.corrections:
-                        self._corrections[composed(one.sensor), composed(one.metric)].append(one)
+                        self._corrections[composed(one.sensor), composed(one.metric)].append(
+                            Correction.of(one)
+                        )
 
     def compare(
-        self, series: CollectedSeries, readings: Readings, *, listed: reading_pb2.Series | None
+        self,
+        series: CollectedSeries,
+        readings: Readings,
+        *,
+        listed: reading_pb2.Series | None,
+        applied: Conversions | None = None,
     ) -> Compared:
         """Classify ascending readings of one series against the cluster's: already stored, exported or differing.
 
-        listed: the series of that name in the cluster, if there is one.
+        listed: the series of that name in the cluster, if there is one. applied: what the readings were converted by.
         """
         is_stored, is_exported, differs = np.zeros((3, readings.size), np.bool_)
         step_ns = 1 if self._is_raw or (readings.times % MILLISECOND_NS).any() else MILLISECOND_NS
@@ -90,7 +107,7 @@ class Comparison:
         for stored, indexes, rows in (
             self._matches(series.key, readings, step_ns, is_raw=True) if may_overlap else ()
         ):
-            is_equal = self._are_equal(readings.at(rows), stored, indexes)
+            is_equal = self._are_equal(readings.at(rows), _as_shown(stored, applied), indexes)
             is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[indexes]
             between_count += len(stored.time_unix_nano) - len(rows)
             is_stored[rows[is_equal & is_exact]] = True
@@ -110,15 +127,25 @@ class Comparison:
         )
         return Compared(is_stored, is_exported & ~is_stored, differs, first, between_count)
 
-    def count_converted(self, series: CollectedSeries, times: NDArray[np.int64]) -> int:
-        """Count the `times` that a convert correction of the series covers."""
-        is_converted = np.zeros(len(times), np.bool_)
-        for one in self._corrections_of(series.key):
-            if one.kind == Correction.KIND_CONVERT and not series.is_text:
-                is_late = times >= one.start_time_unix_nano if one.HasField("start_time_unix_nano") else True
-                is_early = times < one.end_time_unix_nano if one.HasField("end_time_unix_nano") else True
-                is_converted |= is_late & is_early
-        return int(is_converted.sum())
+    def conversions_of(self, series: CollectedSeries) -> Conversions | None:
+        """Return what converts the stored values of a series, if anything does."""
+        corrections = () if series.is_text else self._corrections_of(series.key)
+        return (Conversions(series.sensor, series.metric, corrections) or None) if corrections else None
+
+    def evidence(self, series: CollectedSeries, readings: Readings, conversions: Conversions) -> set[Values]:
+        """Return what the readings show that the cluster has too. UNKNOWN stands for a value that fits neither way."""
+        found: set[Values] = set()
+        for stored, indexes, rows in self._matches(series.key, readings, 1, is_raw=True):
+            common = readings.at(rows)
+            is_raw = self._are_equal(common, stored, indexes)
+            is_converted = self._are_equal(common, _as_shown(stored, conversions), indexes)
+            masks = {
+                Values.RAW: is_raw & ~is_converted,
+                Values.CONVERTED: is_converted & ~is_raw,
+                Values.UNKNOWN: ~is_raw & ~is_converted & conversions.covers(common.times),
+            }
+            found.update(values for values, mask in masks.items() if mask.any())
+        return found
 
     def _corrections_of(self, key: Key) -> list[Correction]:
         """Return the corrections of a series, and for a roll-up those of its source too."""
@@ -167,3 +194,10 @@ class Comparison:
             ours, theirs = readings.numbers(), np.array(found.value, np.float64)[indexes]
             is_equal = (ours == theirs) | (np.isnan(ours) & np.isnan(theirs))
         return is_equal
+
+
+def _as_shown(stored: reading_pb2.Readings, conversions: Conversions | None) -> reading_pb2.Readings:
+    if conversions is None:
+        return stored
+    values = np.array(stored.int_value or stored.value, np.float64)
+    return reading_pb2.Readings(value=conversions.applied(np.array(stored.time_unix_nano), values).tolist())

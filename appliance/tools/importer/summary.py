@@ -253,7 +253,8 @@ def describe_changes(counts: Written, *, keeps_stored: bool) -> Iterator[str]:
     if counts.converted:
         yield (
             f"warning: a correction will convert {counts.converted} of the readings, such as those of "
-            f"{counts.first_converted}; if the file is an export without --raw, they are converted twice"
+            f"{counts.first_converted}; if the file is an export without --raw, they are converted twice, unless you "
+            "add --no-raw"
         )
 
 
@@ -274,6 +275,11 @@ def describe_outcome(
         yield (
             f"  {counted(counts.exported, 'reading was', 'readings were')} not written, because the file has "
             "stored values as an export shows them: corrected, or with times cut to the millisecond"
+        )
+    if counts.converted_back:
+        yield (
+            f"  {counted(counts.converted_back, 'reading was', 'readings were')} converted back, because the file has "
+            "the values that a correction makes of them"
         )
     if counts.differing and keeps_stored:
         yield (

@@ -40,8 +40,9 @@ from appliance.cli.retention_warning import KeepTimes, note_unknown_retention
 from appliance.cli.time_options import TimeType
 from appliance.errors import PermissionDenied, RaftberryError, SeriesLimitReached
 from appliance.names.roll_ups import format_width
-from appliance.rpc.methods import LIST_POLICIES
+from appliance.rpc.methods import GET_STATUS, LIST_POLICIES
 from appliance.tools.importer.collected import Collected, Databases
+from appliance.tools.importer.comparison import Values
 from appliance.tools.importer.conflict_check import (
     Conflicting,
     check_conflicts,
@@ -62,11 +63,12 @@ from appliance.tools.importer.summary import (
     describe_outcome,
     describe_series,
 )
-from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.options import PLAIN_FORM, ImportOptions
 from appliance.tools.importer.table.zones import Zone
 from appliance.tools.importer.writing import ImportWriter
 from appliance.tools.lost_corrections import lacks_any
 from appliance.util.plural import counted
+from raftberry.v1.cluster_pb2 import GetStatusRequest
 from raftberry.v1.policy_pb2 import ListPoliciesRequest
 from raftberry_grpc.connection import Connection
 
@@ -108,6 +110,11 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Of rows with one series and time, keep the last value, and list the others.",
 )
+@click.option(
+    "--raw/--no-raw",
+    default=None,
+    help="Whether the values are those before the series' corrections convert. --no-raw converts them back.",
+)
 @reading_options
 @pass_connection
 def import_files(
@@ -121,6 +128,7 @@ def import_files(
     dry_run: bool,
     yes: bool,
     again: bool,
+    raw: bool | None,
     **decisions: Any,
 ) -> None:
     """Import the readings of each FILE, or of standard input for -.
@@ -143,7 +151,7 @@ def import_files(
     with ExitStack() as copies:
         # Standard input can be copied only once.
         source_at = cache(lambda index: copies.enter_context(open_source(files[index])))
-        command = _Command(connection, files, source_at, copies.close, policy, dry_run, yes, again)
+        command = _Command(connection, files, source_at, copies.close, policy, dry_run, yes, again, raw)
         zones: dict[int, Zone] = {}
         warning = ""
         while True:
@@ -193,6 +201,7 @@ class _Command(Struct, frozen=True):
     dry_run: bool
     yes: bool
     again: bool
+    raw: bool | None
 
 
 def _import(command: _Command, sources: Sequence[OpenSource], parsed: Parsed, warning: str) -> None:
@@ -223,7 +232,10 @@ def _import(command: _Command, sources: Sequence[OpenSource], parsed: Parsed, wa
             on_trouble=note,
         )
         roll_ups = _roll_up_check(connection)
-        has_changes = _compare_with_stored(parsed.collected, writer, roll_ups, keeps_stored=keeps_stored)
+        values = _values_of(command, parsed.summaries, writer)
+        has_changes = _compare_with_stored(
+            parsed.collected, writer, roll_ups, values, keeps_stored=keeps_stored
+        )
         consent = _Consent(
             command.yes,
             _question(parsed.collected, writer, keeps_stored=keeps_stored),
@@ -249,6 +261,27 @@ def _import(command: _Command, sources: Sequence[OpenSource], parsed: Parsed, wa
             raise RaftberryError(
                 "the readings are stored, but totals are wrong until you add the corrections above"
             )
+
+
+def _values_of(command: _Command, summaries: Sequence[SourceSummary], writer: ImportWriter) -> Values | None:
+    """Return what the files hold. After a restore, an export may be that of a centre, which got converted values."""
+    if command.raw is not None:
+        return Values.RAW if command.raw else Values.CONVERTED
+    # A centre's export names its series, and programs rely on the form that does not.
+    are_named_exports = all(
+        summary.may_be_export and all(plan.layout.names != PLAIN_FORM for plan in summary.tables)
+        for summary in summaries
+    )
+    if writer.has_conversions and are_named_exports and _was_restored(command.connection):
+        return Values.UNKNOWN
+    return None
+
+
+def _was_restored(connection: Connection) -> bool:
+    """Return whether the log's index has jumped, as at a restore or a recovery. Every node knows that."""
+    # The module loads the whole state machine.
+    jump_min: int = importlib.import_module("appliance.node.recovery.jump").JUMP_MIN
+    return connection.call(GET_STATUS, GetStatusRequest()).applied_index >= jump_min
 
 
 def _may_harm(connection: Connection, parsed: Parsed, writer: ImportWriter, *, keeps_stored: bool) -> bool:
@@ -327,11 +360,16 @@ def _show_plan(parsed: Parsed, sources: Sequence[OpenSource], policy: str, *, dr
 
 
 def _compare_with_stored(
-    collected: Collected, writer: ImportWriter, roll_ups: RollUpCheck | None, *, keeps_stored: bool
+    collected: Collected,
+    writer: ImportWriter,
+    roll_ups: RollUpCheck | None,
+    values: Values | None,
+    *,
+    keeps_stored: bool,
 ) -> bool:
     """Let the writer find what the cluster has already. Return whether that gave a warning."""
     with click.progressbar(length=collected.reading_count, label="comparing", file=sys.stderr) as progress:
-        writer.compare(progress.update, roll_ups.find_expired if roll_ups else None)
+        writer.compare(progress.update, roll_ups.find_expired if roll_ups else None, values)
     warnings = list(describe_changes(writer.counts, keeps_stored=keeps_stored))
     for line in warnings:
         note(line)
