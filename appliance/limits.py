@@ -310,6 +310,9 @@ from the journal."""
 
 WATCHERS_MAX: Final = 2_000
 
+HTTP_WATCHES_MAX: Final = 128
+"""The watches by HTTP. They leave three quarters of the web port's connections to writes and health checks."""
+
 BACKUP_EVERY_NS_MIN: Final = 600_000_000_000
 """The shortest time between two automatic backups."""
 

@@ -211,7 +211,7 @@ ROWS: Final = (
         f"{limits.MQTT_USERS_MAX:,}, of {size(limits.MQTT_USERS_BYTES_MAX)} in total. "
         f"Each has up to {limits.MQTT_FILTERS_MAX} filters to publish, and as many to subscribe",
     ),
-    ("Watches on a node", f"{limits.WATCHERS_MAX:,}"),
+    ("Watches on a node", f"{limits.WATCHERS_MAX:,}, of which {limits.HTTP_WATCHES_MAX} by HTTP"),
     (
         "Queries at a time on a node",
         f"{limits.SCANS_MAX}. Further ones wait for up to 2 s. [InfluxQL](influxql.md#limits) has limits of its own",

@@ -58,6 +58,7 @@ from appliance.web.views.static_files import get_authority, load_static, serve_s
 from appliance.web.views.status_stream import get_cluster, get_live
 from appliance.web.views.store_reads import ChartQueue
 from appliance.web.views.support_bundle import SupportBundles
+from appliance.web.views.watch import HttpWatches
 
 CALL_PATH: Final = "/api/v1/call/"
 
@@ -131,6 +132,7 @@ def make_web_server(
     queries = Queries(node, query_caller, HEADERS, wall_ns=node.cluster_clock.wall_ns)
     request_counts = process_info.ingest.tallies.requests
     influx_routes = make_routes(writing, request_counts, queries.respond)
+    watches = HttpWatches(node)
     app = Starlette(
         routes=[
             *influx_routes,
@@ -145,6 +147,7 @@ def make_web_server(
             Route("/api/v1/backup", get_backup),
             Route("/api/v1/support-bundle", SupportBundles().post, methods=["POST"]),
             _route("/api/v1/readings", ViewRoute(get_readings)),
+            _route("/api/v1/watch", ViewRoute(watches.get, has_budget=False)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
         ],
@@ -165,7 +168,13 @@ def make_web_server(
     app.state.static = load_static()
     app.state.curves = Curves(node, app.state.charts)
     app.state.alarms = AlarmIndex(node)
-    open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/support-bundle", "/api/v1/readings"}
+    open_paths = {
+        "/api/v1/session",
+        "/api/v1/backup",
+        "/api/v1/support-bundle",
+        "/api/v1/readings",
+        "/api/v1/watch",
+    }
     influx_paths = [route.path_regex for route in influx_routes if isinstance(route, Route)]
 
     def allows(request: Request) -> bool:
@@ -192,6 +201,7 @@ def make_web_server(
         is_any_family=True,
         public_url=public_url,
         arrivals=node.arrivals,
+        end_streams=watches.close,
     )
 
 

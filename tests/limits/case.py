@@ -26,7 +26,7 @@ class Target(Struct, frozen=True):
     timeout_s: float = HANG_TIMEOUT_S
 
     def http(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> str:
-        """Send a request, read the whole answer, and return its status."""
+        """Send a request, read the whole answer, and return its status. A stream is read to its first id."""
         connection = http.client.HTTPConnection(self.node.web_address, timeout=self.timeout_s)
         try:
             try:
@@ -35,8 +35,11 @@ class Target(Struct, frozen=True):
                 # A node may refuse a request before it has arrived whole.
                 pass
             answer = connection.getresponse()
-            while answer.read(1 << 20):
-                pass
+            if answer.headers.get_content_type() == "text/event-stream":
+                next(line for line in answer if line.startswith(b"id: "))
+            else:
+                while answer.read(1 << 20):
+                    pass
             return str(answer.status)
         finally:
             connection.close()

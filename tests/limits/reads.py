@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from functools import partial
+from http.client import HTTPConnection, HTTPResponse
 from typing import Final
 from urllib.parse import quote, urlencode
 
 import numpy as np
 
+from appliance.limits import HTTP_WATCHES_MAX
 from raftberry.v1 import device_pb2, reading_pb2
 from tests.limits.case import Case, Target, unique
 from tests.limits.grpc_requests import METHODS, WRITE, call
+from tests.process.support.nodes import wait_for
 
 LONG_SERIES: Final = 19
 READINGS: Final = 100_000
@@ -68,6 +74,36 @@ def post(path: str, make: Callable[[int], bytes], size: int) -> Case:
     return Case(
         path, lambda target, size: target.http("POST", path, make(size), headers), size, "400 403 413"
     )
+
+
+def watch_long_entry(target: Target, count: int) -> str:
+    """Send one entry of `count` readings to as many streams as a node takes. Return the status of one more."""
+    sensor = f"watched{unique()}"
+    path = f"/api/v1/watch?sensor={sensor}"
+    with ExitStack() as held:
+
+        def begin() -> HTTPResponse | None:
+            connection = HTTPConnection(target.node.web_address, timeout=target.timeout_s)
+            held.enter_context(closing(connection)).request("GET", path)
+            answer = held.enter_context(connection.getresponse())
+            return answer if answer.status == 200 else None
+
+        # The node may not have noticed yet that the streams of an earlier case have ended.
+        streams = [wait_for("a free stream", begin) for _ in range(HTTP_WATCHES_MAX)]
+        times = range(START_S * 10**9, START_S * 10**9 + count)
+        readings = reading_pb2.Readings(sensor=sensor, metric="w", time_unix_nano=times, value=[1] * count)
+        assert call(target, WRITE, reading_pb2.WriteRequest(readings=[readings]).SerializeToString()) == "OK"
+        # All read at once, because the node ends a stream that takes nothing for half a minute.
+        with ThreadPoolExecutor(len(streams)) as readers:
+            list(readers.map(partial(read_events, count), streams))
+        return target.http("GET", path)
+
+
+def read_events(count: int, stream: HTTPResponse) -> None:
+    while count > 0:
+        piece = stream.read1(1 << 20)
+        assert piece
+        count -= piece.count(b"{")
 
 
 def read(
@@ -246,6 +282,15 @@ WEB: Final = [
         URL_BYTES,
         "400",
     ),
+    get("a watch of many series", lambda count: f"/api/v1/watch?sensor={houses(count)}", SHORT_SERIES),
+    get("a watch with a glob of stars", lambda count: "/api/v1/watch?sensor=" + "*%3F" * count + "x", 90),
+    get("a watch with a long glob", lambda size: "/api/v1/watch?sensor=" + "o" * size, URL_BYTES, "400"),
+    Case(
+        "a watch from a long id",
+        lambda target, size: target.http("GET", "/api/v1/watch", headers={"Last-Event-ID": "1" * size}),
+        15_000,
+        "400",
+    ),
     get("a glob of stars", lambda count: "/api/v1/readings?sensor=" + "*%3F" * count + "x", 90),
     get(
         "a chart",
@@ -335,4 +380,9 @@ GRPC: Final = [
     ),
 ]
 
-CASES: Final = [*INFLUXQL, *WEB, *GRPC]
+CASES: Final = [
+    *INFLUXQL,
+    *WEB,
+    *GRPC,
+    Case("the most watches of a long entry", watch_long_entry, 5_000, "429"),
+]

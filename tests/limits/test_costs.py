@@ -97,6 +97,8 @@ SAMPLE: Final = (
     "many rows",
     "medians of windows",
     "a glob of stars",
+    "a watch with a glob of stars",
+    "a watch from a long id",
     "a long search",
     "a long path",
     "a chart",

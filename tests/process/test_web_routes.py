@@ -54,6 +54,10 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
         ("GET", f"/api/v1/readings?{ONE}&{SPAN}&aggregate=mean&step=1d&timezone=Europe/Rome&limit=5", 200),
         ("GET", "/api/v1/readings?sensor=cellar&format=json", 200),
     ],
+    "/api/v1/watch": [
+        ("GET", f"/api/v1/watch?{ONE}&text=true&raw=true", 200),
+        ("HEAD", "/api/v1/watch", 200),
+    ],
     "/write": [("POST", "/write?precision=s", 204)],
     "/api/v2/write": [("POST", "/api/v2/write", 204)],
     "/api/v3/write_lp": [("POST", "/api/v3/write_lp?accept_partial=false", 204)],
@@ -75,7 +79,16 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
 ODD_VALUES = ["", "-1", "nan", "1e999", "%00", "%ff", "[", "../x", "0" * 5_000 + "1", "9" * 5_000]
 ODD_HEADERS = list(
     itertools.product(
-        [b"host", b"origin", b"cookie", b"accept", b"authorization", b"content-type", b"producer"],
+        [
+            b"host",
+            b"origin",
+            b"cookie",
+            b"accept",
+            b"authorization",
+            b"content-type",
+            b"producer",
+            b"last-event-id",
+        ],
         [b"http://[", b"\xfc;q=\xfc", b"Basic \xfc", b"Bearer \xfc"],
     )
 )
@@ -91,7 +104,7 @@ def status_of(http: httpx.Client, method: str, url: str, **options: Any) -> int:
     """Return the status of an answer that has arrived whole, or has begun if it never ends."""
     with http.stream(method, url, **options) as answer:
         if answer.headers.get("content-type", "").startswith("text/event-stream"):
-            next(answer.iter_lines())
+            assert method == "HEAD" or next(answer.iter_lines())
         else:
             answer.read()
         return answer.status_code

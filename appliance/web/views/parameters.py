@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from typing import Final
 from zoneinfo import ZoneInfo
 
@@ -20,6 +21,28 @@ DIGITS_MAX: Final = 40
 
 SERIES_MAX: Final = 20
 """The most series that one request may name."""
+
+
+def check_names(request: Request, known: Collection[str]) -> None:
+    """Raise InvalidArgument if a parameter is unknown, or is given twice."""
+    asked = request.query_params
+    for name in asked:
+        if name not in known:
+            raise InvalidArgument(name[:40], f"no such parameter; there are {', '.join(known)}")
+        if len(asked.getlist(name)) > 1:
+            raise InvalidArgument(name, "given twice; ask once for each")
+
+
+def choice(request: Request, field: str, known: Collection[str]) -> str:
+    """Return the parameter `field` in lower case, which must be one of `known`. Empty if it is missing."""
+    text = request.query_params.get(field, "").lower()
+    if text and text not in known:
+        raise InvalidArgument(field, f"{text[:40]!r} is none of {', '.join(known)}")
+    return text
+
+
+def is_true(request: Request, field: str) -> bool:
+    return choice(request, field, ("true", "false")) == "true"
 
 
 def series_part(request: Request, field: str) -> str:

@@ -12,13 +12,15 @@ import json
 import logging
 import math
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from datetime import UTC
 from functools import partial
 from typing import Final
 from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
+import numpy as np
+from numpy.typing import NDArray
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -42,7 +44,7 @@ from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
 from appliance.web.logins.sessions import Sessions
 from appliance.web.server.responses import JsonResponse
-from appliance.web.views.parameters import time_zone, whole
+from appliance.web.views.parameters import check_names, choice, is_true, time_zone, whole
 
 log = logging.getLogger(__name__)
 
@@ -266,7 +268,7 @@ def _csv_rows(chunk: QueryChunk, part: slice, *, with_types: bool) -> list[str]:
         [to_spreadsheet(chunk.sensor), to_spreadsheet(chunk.metric)]
     )
     series = buffer.getvalue()
-    pairs = zip(_times(chunk, part), chunk.values[part].tolist(), strict=True)
+    pairs = zip(format_times(chunk.times[part]), chunk.values[part].tolist(), strict=True)
     cell = text_cell if chunk.value_type is TEXT_TYPE else repr
     end = f",{_type_name(chunk)}\n" if with_types else "\n"
     return [f"{time},{series},{cell(value)}{end}" for time, value in pairs]
@@ -276,7 +278,7 @@ def _json_rows(chunk: QueryChunk, part: slice, *, with_types: bool) -> list[str]
     """Format a slice of a chunk as one JSON object for each reading. NaN and infinities become null."""
     sensor, metric = (json.dumps(name, ensure_ascii=False) for name in (chunk.sensor, chunk.metric))
     series = f'"sensor":{sensor},"metric":{metric}'
-    pairs = zip(_times(chunk, part), chunk.values[part].tolist(), strict=True)
+    pairs = zip(format_times(chunk.times[part]), chunk.values[part].tolist(), strict=True)
     end = f',"{TYPE_COLUMN}":"{_type_name(chunk)}"}}' if with_types else "}"
     if chunk.value_type is TEXT_TYPE:
         return [f'{{"time":"{time}",{series},"value":{_json_text(text)}{end}' for time, text in pairs]
@@ -291,12 +293,12 @@ def _type_name(chunk: QueryChunk) -> str:
     return (TEXT_TYPE if chunk.is_text else chunk.value_type).value
 
 
-def _times(chunk: QueryChunk, part: slice) -> list[str]:
-    """Format the times of a slice of a chunk in RFC 3339, in UTC, each with nine decimals.
+def format_times(times_ns: NDArray[np.int64]) -> list[str]:
+    """Format times in RFC 3339, in UTC, each with nine decimals.
 
     pandas does not parse a column whose times have different numbers of decimals.
     """
-    texts: list[str] = chunk.times[part].astype("datetime64[ns]").astype(str).tolist()
+    texts: list[str] = times_ns.astype("datetime64[ns]").astype(str).tolist()
     return [f"{_FIRST if text == 'NaT' else text}Z" for text in texts]
 
 
@@ -307,11 +309,7 @@ _FIRST: Final = "1677-09-21T00:12:43.145224192"
 def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpec, str]:
     """Parse the parameters into a QuerySpec and "csv" or "json". Raises InvalidArgument, or PermissionDenied."""
     asked = request.query_params
-    for name in asked:
-        if name not in PARAMETERS:
-            raise InvalidArgument(name[:40], f"no such parameter; there are {', '.join(PARAMETERS)}")
-        if len(asked.getlist(name)) > 1:
-            raise InvalidArgument(name, "given twice; ask once for each")
+    check_names(request, PARAMETERS)
     sensor = _pattern(request, "sensor")
     metric = _pattern(request, "metric")
     zone = time_zone(request, "timezone")
@@ -320,11 +318,11 @@ def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpe
     end = _timestamp(request, "end", zone, now_ns)
     if start is not None and end is not None and end < start:
         raise InvalidArgument("end", f"{asked['end'][:40]!r} lies before the start, {asked['start'][:40]!r}")
-    aggregate = _choice(request, "aggregate", AGGREGATES)
+    aggregate = choice(request, "aggregate", AGGREGATES)
     step = _step(request)
     if step and not aggregate:
         raise InvalidArgument("step", "needs aggregate, as in aggregate=mean")
-    as_chart = _choice(request, "as_chart", ("true", "false"))
+    as_chart = choice(request, "as_chart", ("true", "false"))
     search = search_for(node.state.find_series, caller.check_read, sensor, metric)
     spec = QuerySpec(
         search.sensor,
@@ -337,12 +335,12 @@ def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpe
         is_visible=search.is_visible,
         uses_roll_ups=True,
         caveats_max=1 if aggregate else 0,
-        include_text=_choice(request, "text", ("true", "false")) == "true",
+        include_text=is_true(request, "text"),
         as_chart=as_chart == "true" if as_chart else AGGREGATES.get(aggregate) in HELD_AGGREGATIONS,
     )
-    if _choice(request, "raw", ("true", "false")) == "true":
+    if is_true(request, "raw"):
         spec = spec.raw()
-    return spec, _choice(request, "format", FORMATS) or "csv"
+    return spec, choice(request, "format", FORMATS) or "csv"
 
 
 def _pattern(request: Request, field: str) -> str:
@@ -352,13 +350,6 @@ def _pattern(request: Request, field: str) -> str:
     opened = text.rfind("[")
     if opened >= 0 and "]" not in text[opened + 2 :]:
         raise InvalidArgument(field, "'[' is never closed; write [abc]")
-    return text
-
-
-def _choice(request: Request, field: str, known: Iterable[str]) -> str:
-    text = request.query_params.get(field, "").lower()
-    if text and text not in known:
-        raise InvalidArgument(field, f"{text[:40]!r} is none of {', '.join(known)}")
     return text
 
 

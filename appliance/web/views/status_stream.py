@@ -30,6 +30,12 @@ KEEP_ALIVE_S: Final = 15.0
 RETRY_MS: Final = 1_000
 """The delay after which a browser reconnects. It is short, so that a page follows a restart at once."""
 
+STREAM_HEADERS: Final = {
+    "content-type": "text/event-stream; charset=utf-8",
+    "cache-control": "no-store",
+    "x-accel-buffering": "no",
+}
+
 Data = TypeVar("Data")
 
 
@@ -71,8 +77,7 @@ class _EventStream(StreamedResponse, Generic[Data]):
     """A response that sends lines until they end or the page disconnects. `Data` is the type of its events' data."""
 
     def __init__(self, lines: AsyncGenerator[bytes, None]) -> None:
-        headers = {"cache-control": "no-store", "x-accel-buffering": "no"}
-        super().__init__(lines, media_type="text/event-stream", headers=headers)
+        super().__init__(lines, headers=STREAM_HEADERS)
         self._lines = lines
 
     async def stream_response(self, send: Send) -> None:
