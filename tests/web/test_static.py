@@ -25,7 +25,7 @@ VENDORED = {
     "preact.js": "preact/dist/preact.mjs",
     "preact-hooks.js": "preact/hooks/dist/hooks.mjs",
     "preact-LICENSE.txt": "preact/LICENSE",
-    "uPlot.js": "uplot/dist/uPlot.esm.js",
+    "uPlot.js": "uplot/dist/uPlot.iife.min.js",
     "uPlot.css": "uplot/dist/uPlot.min.css",
     "uPlot-LICENSE.txt": "uplot/LICENSE",
 }
@@ -95,7 +95,9 @@ def test_the_page_asks_at_once_for_the_modules_of_home_and_for_no_other_page() -
 def test_a_library_is_the_one_that_package_json_names(name: str) -> None:
     # A browser finds no module by the name of its package.
     original = read(STATIC.parents[2] / "node_modules" / VENDORED[name]).replace('"preact"', '"./preact.js"')
-    assert read(STATIC / "vendor" / name) == original.split("//# sourceMappingURL")[0]
+    # uPlot's small build is no module.
+    export = "export { uPlot as default };\n" if name == "uPlot.js" else ""
+    assert read(STATIC / "vendor" / name) == original.split("//# sourceMappingURL")[0] + export
     assert f"vendor/{name}" in load_static()
 
 
