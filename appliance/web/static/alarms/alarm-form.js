@@ -73,6 +73,9 @@ function firstValues(alarm, series) {
   };
 }
 
+/** Return whether a time for the escalation is chosen, which may be "Other…". @param {Values} values */
+const escalates = (values) => values.after !== "0";
+
 /** Return the alarm that values mean. @param {Values} values @param {string[]} targets those on offer */
 const alarmOf = (values, targets) => ({
   name: values.name,
@@ -81,7 +84,7 @@ const alarmOf = (values, targets) => ({
   ...condition.conditionOf(values),
   to: values.all_targets ? [] : targets.filter((target) => values[`to_${target}`]),
   // biome-ignore lint/suspicious/noThenProperty: it is the name in the API, and a list makes no promise of an object.
-  then: isSet(values.after) ? targets.filter((target) => values[`then_${target}`]) : [],
+  then: escalates(values) ? targets.filter((target) => values[`then_${target}`]) : [],
   after_nano: timeOf(values, "after"),
   repeat_nano: timeOf(values, "repeat"),
   quiet: quietOf(values),
@@ -122,7 +125,7 @@ function AlarmForm({ alarm, first, listed, found }) {
     if (!sensor && !metric) throw new Error("Choose the series that the alarm watches.");
     if (!sensor || !metric) throw new FieldError(sensor ? "metric" : "sensor", "Fill this in. * means all.");
     if (!values.all_targets && !wanted.to.length) throw new Error("Choose a target under More options.");
-    if (isSet(values.after) && !wanted.then.length) throw new FieldError("after", "Choose who is notified then.");
+    if (escalates(values) && !wanted.then.length) throw new FieldError("after", "Choose who is notified then.");
     const twice = wanted.then.find((target) => wanted.to.includes(target));
     if (twice) throw new FieldError("after", `${twice} is notified at once already.`);
     if (alarm && JSON.stringify(wanted) === JSON.stringify(alarmOf(first, offered))) return;
@@ -189,13 +192,13 @@ function AlarmForm({ alarm, first, listed, found }) {
       </div>
       <div hidden=${!offered.length}>
         <${Checkbox} name="all_targets" label="Notify all targets"
-          hint=${values.all_targets && isSet(values.after) && "Those that you choose below are not notified at once."} />
+          hint=${values.all_targets && escalates(values) && "Those that you choose below are not notified at once."} />
         <div class="target-boxes" hidden=${values.all_targets}>${targetBoxes("to")}</div>
       </div>
       <div hidden=${offered.length < 2 && !isSet(first.after)}>
         <${TimeField} name="after" label="Notify others if nobody mutes it" least_s=${60} none="Never" prefix="After "
           usual_s=${[300, 900, 1800, 3600]} />
-        <div class="target-boxes" hidden=${!isSet(values.after)}>${targetBoxes("then")}</div>
+        <div class="target-boxes" hidden=${!escalates(values)}>${targetBoxes("then")}</div>
       </div>
     <//>
   <//>`;

@@ -88,7 +88,7 @@ export const KINDS = {
         check=${matching(/^[\w-]{1,64}$/, "A topic has up to 64 letters, digits, - and _.")} />
       <${AddressField} name="server" label="Server" />
       <${Field} name="token" label="Access token" hint="Only if the topic needs one." />
-      <${PriorityField} loudest="5" hint="The app can let the loudest sound through Do Not Disturb." />`,
+      <${PriorityField} loudest="5" hint="The loudest wakes you only if you let the app pass Do not disturb." />`,
     url: ({ topic, server, token, priority }) =>
       `${withoutSlash(server).replace("://", () => (token ? `://:${encoded(token)}@` : "://"))}/${topic}${priority && `?priority=${priority}`}`,
   },
@@ -141,7 +141,7 @@ export const KINDS = {
     Fields: () => html`
       <${Field} name="user" label="User key" required />
       <${Field} name="token" label="Application token" required />
-      <${PriorityField} loudest="2" hint="The loudest sounds every minute until you acknowledge it in the app." />`,
+      <${PriorityField} loudest="2" hint="The loudest sounds every minute for up to 50 minutes, until you acknowledge it in the app. It does so for the warnings of nodes too." />`,
     url: ({ user, token, priority }) =>
       `https://api.pushover.net/1/messages.json?token=${encoded(token)}&user=${encoded(user)}${priority && `&priority=${priority}`}`,
   },
