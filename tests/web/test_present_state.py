@@ -364,7 +364,7 @@ def test_a_stale_form_does_not_undo_a_change_of_a_rule(page, presses_before):
         expect(sheet(page)).to_contain_text("Set this rule?")
     call(page, "PolicyService/SetPolicy", policy=rule)
     press(page, "Set it anyway" if presses_before else "Continue")
-    expect(sheet(page)).to_contain_text("changed or removed meanwhile")
+    expect(sheet(page)).to_contain_text("changed or deleted meanwhile")
     press(page, "Cancel")
     shown = part(page, "Keeping readings").locator("li", has_text="furnace/*")
     expect(shown.locator(".hint")).to_have_text("Kept for 30 days")

@@ -1,6 +1,6 @@
 // The card of an alarm: its rule in sentences, the series that ring, and the buttons to edit, test, mute and delete it.
 
-import { call } from "../call.js";
+import { call, get } from "../call.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
 import { keyOf } from "../series.js";
@@ -106,10 +106,13 @@ function mute({ alarm: { name }, ringing }) {
 }
 
 /** @param {ShownAlarm} shown */
-async function remove({ alarm: { name } }) {
+async function remove({ alarm }) {
+  const { name } = alarm;
+  const present = async () => (await get("/api/v1/alarms")).alarms.find((each) => each.alarm.name === name)?.alarm;
+  const premise = { what: "This alarm", shown: alarm, present };
   const warnings = await warningsOf({ delete_alarm: name });
   const onConfirm = () => call("AlarmService/DeleteAlarm", { name });
-  return confirm(`Delete ${name}?`, "The readings stay.", { onConfirm, warnings });
+  return confirm(`Delete ${name}?`, "The readings stay.", { onConfirm, premise, warnings });
 }
 
 /** @param {ShownAlarm} shown */

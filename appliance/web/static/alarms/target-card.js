@@ -8,7 +8,7 @@ import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { warningsOf } from "../ui/warnings.js";
 import { isSet, timeText } from "./numbers.js";
-import { editTarget, testTarget } from "./target-form.js";
+import { editTarget, sameTarget, testTarget } from "./target-form.js";
 import { KINDS } from "./target-kinds.js";
 
 /** @import { AlarmsAnswer, Proto } from "#api" */
@@ -36,7 +36,7 @@ export function TargetCard({ target, all, onChange }) {
   const actions = html`<div class="item-actions">
     <${Button} aria-label="Edit ${name}" onPress=${edit}>Edit<//>
     <${Button} aria-label="Send a test to ${name}" onPress=${test}>Send a test<//>
-    <${Button} aria-label="Delete ${name}" onPress=${() => remove(name, all).then(onChange)}>Delete<//>
+    <${Button} aria-label="Delete ${name}" onPress=${() => remove(target, all).then(onChange)}>Delete<//>
   </div>`;
   return html`<li class="card item">
     <header><h3>${name}</h3><span class="pill">${KINDS[target.kind]?.title ?? target.kind}</span></header>
@@ -47,8 +47,9 @@ export function TargetCard({ target, all, onChange }) {
   </li>`;
 }
 
-/** @param {string} name @param {AlarmsAnswer} all */
-async function remove(name, { alarms }) {
+/** @param {Proto.AlarmTargetState} target @param {AlarmsAnswer} all */
+async function remove(target, { alarms }) {
+  const { name } = target;
   const users = alarms
     .filter(({ alarm }) => [...alarm.to, ...alarm.then].includes(name))
     .map(({ alarm }) => alarm.name);
@@ -58,5 +59,9 @@ async function remove(name, { alarms }) {
     <//>`);
   const warnings = await warningsOf({ delete_alarm_target: name });
   const onConfirm = () => call("LocalService/DeleteAlarmTarget", { name });
-  return confirm(`Delete ${name}?`, "It gets no more notifications.", { onConfirm, warnings });
+  return confirm(`Delete ${name}?`, "It gets no more notifications.", {
+    onConfirm,
+    premise: sameTarget(target),
+    warnings,
+  });
 }

@@ -29,6 +29,13 @@ const settingOf = (target) => target && [target.kind, target.address, target.hea
 /** @param {string} name */
 const findTarget = async (name) => (await call("AlarmService/ListAlarms")).targets.find((each) => each.name === name);
 
+/** Return the premise that a target is as it was shown. @param {Proto.AlarmTargetState} target */
+export const sameTarget = (target) => ({
+  what: "This target",
+  shown: settingOf(target),
+  present: () => findTarget(target.name).then(settingOf),
+});
+
 /** Open the form, and resolve when it is closed. @param {Proto.AlarmTargetState} [target] the one to edit */
 export async function editTarget(target) {
   const taken = (await call("AlarmService/ListAlarms")).targets.map(({ name }) => name);
@@ -102,7 +109,7 @@ function TargetForm({ target, taken, saved }) {
     ${
       !target &&
       html`<${NameField} taken=${taken} suggested=${freeName(kind.name, taken)} />
-      <p class="muted">It is notified of the alarms that fire from now on.</p>`
+      <p class="muted">Of the alarms that fire already, it gets only the reminders and the end.</p>`
     }
     <${Folded} title="More options" open=${Boolean(target)}>
       <${Checkbox} name="node_problems" label="Also notify it when a node is down, full or damaged" />

@@ -93,7 +93,9 @@ function ViewForm({ shown, before, hasDates }) {
   }
   async function remove() {
     const onConfirm = () => call("ViewService/DeleteView", { name: before?.name });
-    if (await confirm(`Delete ${before?.name}?`, "Its series and their readings stay.", { onConfirm }))
+    const present = async () => settingOf((await listViews(before?.name))[0]);
+    const premise = { what: "This view", shown: settingOf(before), present };
+    if (await confirm(`Delete ${before?.name}?`, "Its series and their readings stay.", { onConfirm, premise }))
       location.hash = "#/chart";
   }
   return html`<${FormDialog} title="Save this view" form=${form} onSubmit=${save}

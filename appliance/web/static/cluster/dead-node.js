@@ -6,6 +6,7 @@ import { confirm, showOnce } from "../ui/dialogs.js";
 import { Button } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { warningsOf } from "../ui/warnings.js";
+import { askStanding } from "./members.js";
 
 /** @param {{ name: string }} props */
 export const DeadNodeActions = ({ name }) =>
@@ -23,9 +24,12 @@ async function replace(name) {
 
 /** @param {string} member */
 async function remove(member) {
-  const warnings = await warningsOf({ remove_voter: member, is_removal: true });
+  const present = () => askStanding(member);
+  const [standing, warnings] = await Promise.all([present(), warningsOf({ remove_voter: member, is_removal: true })]);
+  // It may have come back since its button was drawn.
+  const premise = { what: `${member} is back, or a member`, shown: { ...standing, state: "unreachable" }, present };
   const text =
     "It can come back only as a new member, without its data. If a new SD card takes its place, use Replace instead.";
   const onConfirm = () => call("ClusterService/RemoveMember", { member });
-  return confirm(`Remove ${member} for good?`, text, { action: "Remove", onConfirm, warnings });
+  return confirm(`Remove ${member} for good?`, text, { action: "Remove", onConfirm, premise, warnings });
 }

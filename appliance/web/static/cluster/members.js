@@ -1,5 +1,7 @@
 // Who votes, who is a copy, and the state of each member, as the page's node knows it.
 
+import { call } from "../call.js";
+
 /** @import { ObservedStatus } from "#api" */
 /** @import { Live } from "../live.js" */
 
@@ -29,4 +31,17 @@ export function isMajorityReachable(live) {
   const { voters } = rolesOf(live);
   const unreachable = unreachableNames(live);
   return 2 * voters.filter((name) => !unreachable.includes(name)).length > voters.length;
+}
+
+/**
+ * Ask the node for what a change of a member relies on: which machine has that name, its state, and who votes.
+ * @param {string} name
+ */
+export async function askStanding(name) {
+  const { peers, member_states } = await call("ClusterService/GetStatus", { asks_peers: true });
+  return {
+    id: peers.find((peer) => peer.name === name)?.member_id,
+    state: member_states.find((member) => member.name === name)?.state,
+    voters: peers.flatMap((peer) => (peer.voter ? [peer.name] : [])).sort(),
+  };
 }

@@ -1,12 +1,13 @@
 // The form for the user's own broker, which the cluster reads.
 
-import { call, refuseStale } from "../call.js";
-import { confirm } from "../ui/dialogs.js";
+import { call } from "../call.js";
+import { checkPremise, confirm } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Form, linesOf, Row, useForm } from "../ui/forms.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, Card, ErrorLine, toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { warningsOf } from "../ui/warnings.js";
+import { checkFilters } from "./filters.js";
 import { splitAddress } from "./addresses.js";
 import { ArrivalList, useArrivals, useSender } from "./arrivals.js";
 import { PROGRAMS } from "./programs.js";
@@ -64,6 +65,8 @@ function SourceForm({ stored, onChange }) {
   /** @param {boolean} isOn */
   const followTls = (isOn) =>
     Object.values(PORTS).includes(port) && form.set({ port: isOn ? PORTS.encrypted : PORTS.plain });
+  const present = () => call("MqttService/GetMqttSource").then(settingOf);
+  const premise = { what: "This setting", shown: settingOf(stored), present };
   /** @param {Record<string, unknown>} isTicked */
   async function save(isTicked) {
     const topics = [...new Set([...FILTERS.filter((filter) => isTicked[filter]), ...linesOf(form.values.topics)])];
@@ -73,7 +76,7 @@ function SourceForm({ stored, onChange }) {
     const warnings = stored.url ? await warningsOf({ change_topics: { before: stored.topics, after: topics } }) : [];
     const text = "The readings so far stay.";
     if (warnings.length && !(await confirm("Stop storing these topics?", text, { action: "Save", warnings }))) return;
-    refuseStale("This setting", settingOf(stored), settingOf(await call("MqttService/GetMqttSource")));
+    await checkPremise(premise);
     await call("MqttService/SetMqttSource", { url, topics, ca_pem: isEncrypted ? ca_pem : "" });
     toast("Saved. The cluster connects to your broker.");
     await onChange();
@@ -81,6 +84,7 @@ function SourceForm({ stored, onChange }) {
   const stop = () =>
     confirm("Stop reading this broker?", "Its messages are no longer stored. The readings so far stay.", {
       action: "Stop reading",
+      premise,
       onConfirm: () => call("MqttService/DeleteMqttSource").then(onChange),
     });
   const buttons = stored.url ? html`<${Button} class="danger" onPress=${stop}>Stop reading<//>` : null;
@@ -102,7 +106,8 @@ function SourceForm({ stored, onChange }) {
       <legend>What sends to it</legend>
       ${KNOWN.map(({ title, filter }) => html`<${Checkbox} name=${filter} label=${title} hint=${filter} />`)}
     </fieldset>
-    <${Field} name="topics" label="Other topics" multiline hint="One filter in a line, such as garden/#." />
+    <${Field} name="topics" label="Other topics" multiline check=${checkFilters}
+      hint="One filter in a line, such as garden/#." />
   <//>`;
 }
 

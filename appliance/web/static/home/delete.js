@@ -4,14 +4,15 @@ import { call, millisecondsOf } from "../call.js";
 import { listViews } from "../chart/saved.js";
 import * as format from "../format.js";
 import { keyOf } from "../series.js";
-import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { confirm } from "../ui/dialogs.js";
 import { toast } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { Warnings, warningsOf } from "../ui/warnings.js";
+import { warningsOf } from "../ui/warnings.js";
 
 /**
  * @typedef {import("../series.js").SeriesName} SeriesName
  * @typedef {import("#api").Proto.Series} Series
+ * @typedef {SeriesName & { name: string }} Described
  */
 
 const NAMED_MAX = 5;
@@ -25,52 +26,76 @@ const some = (names) =>
   format.list(names.length > NAMED_MAX ? [...names.slice(0, NAMED_MAX), `${names.length - NAMED_MAX} more`] : names);
 
 /** Resolve to whether the device was deleted. @param {string} device @param {string} name */
-export async function deleteDevice(device, name) {
-  const described = (await call("DeviceService/ListDescriptions", { device })).flatMap((part) => part.descriptions);
+export function deleteDevice(device, name) {
+  const describe = async () =>
+    (await call("DeviceService/ListDescriptions", { device })).flatMap((part) => part.descriptions);
   // A device that comes back under this id would otherwise be hidden, or have the old name.
   const forget = () => call("DeviceService/SetDevice", { device, reset: ["name", "room", "hidden"] });
-  return askAndDelete(name, described, () => forget().catch(ignoreMissing));
+  return askAndDelete(name, describe, () => forget().catch(ignoreMissing));
 }
 
 /** Resolve to whether the series was deleted. @param {SeriesName & { name: string, title: string }} series */
-export const deleteSeries = (series) => askAndDelete(series.title, [series], async () => {});
+export const deleteSeries = (series) =>
+  askAndDelete(
+    series.title,
+    async () => [series],
+    async () => {},
+  );
 
 /** @param {import("../call.js").CallError} failure */
 function ignoreMissing(failure) {
   if (failure.status !== 404) throw failure;
 }
 
-/** @param {string} title @param {(SeriesName & { name: string })[]} described @param {() => Promise<unknown>} after */
-async function askAndDelete(title, described, after) {
+/**
+ * Look up what deleting these series would take along.
+ * @param {Described[]} described @param {boolean} isCounted whether to count their readings, which takes long
+ */
+async function planOf(described, isCounted) {
   const keys = new Set(described.map(keyOf));
-  const sensors = [];
+  const counting = isCounted ? { count_stored: true, count_within_nano: COUNT_NANO } : {};
+  const series = [];
+  const deletes = [];
   for (const sensor of new Set(described.map((one) => one.sensor))) {
-    const request = { sensor, include_text: true, count_stored: true, count_within_nano: COUNT_NANO };
+    const request = { sensor, include_text: true, ...counting };
     const all = (await call("ReadingService/ListSeries", request)).flatMap((part) => part.series);
     const own = all.filter((one) => keys.has(keyOf(one)) || keys.has(sourceKeyOf(one)));
     const metrics = own.length === all.length ? ["*"] : [...new Set(own.map((one) => one.metric))];
-    sensors.push({ sensor, own, metrics });
+    series.push(...own);
+    deletes.push(...metrics.map((metric) => ({ sensor, metric })));
   }
-  const deletes = sensors.flatMap(({ sensor, metrics }) => metrics.map((metric) => ({ sensor, metric })));
-  async function remove() {
-    for (const globs of deletes) await call("ReadingService/DeleteSeries", globs);
-    await forgetDependents(gone);
+  const named = new Set(series.filter((one) => !one.roll_up_of).map(keyOf));
+  const sources = described.filter((one) => named.has(keyOf(one)));
+  const dependents = await findDependents(new Set([...keys, ...series.map(keyOf)]));
+  return { series, deletes, dependents, listed: sources.length ? sources : described };
+}
+
+/** @param {Awaited<ReturnType<typeof planOf>>} plan */
+const promiseOf = ({ listed, dependents }) => [listed.map(keyOf).sort(), dependentsText(dependents)];
+
+/** @param {string} title @param {() => Promise<Described[]>} describe @param {() => Promise<unknown>} after */
+async function askAndDelete(title, describe, after) {
+  let plan = await planOf(await describe(), true);
+  // The newer plan is carried out, so that a series of the same sensor that has come since the question stays.
+  async function present() {
+    plan = await planOf(await describe(), false);
+    return promiseOf(plan);
+  }
+  async function onConfirm() {
+    for (const globs of plan.deletes) await call("ReadingService/DeleteSeries", globs);
+    await forgetDependents(plan.dependents);
     await after();
     toast(`${title} is deleted.`);
   }
-  const series = sensors.flatMap(({ own }) => own);
-  const named = new Set(series.filter((one) => !one.roll_up_of).map(keyOf));
-  const sources = described.filter((one) => named.has(keyOf(one)));
-  const names = (sources.length ? sources : described).map((one) => one.name);
-  const gone = new Set([...keys, ...series.map(keyOf)]);
-  const [warnings, dependents] = await Promise.all([warningsOf({ deletes }), findDependents(gone)]);
-  const question = html`<${FormDialog} title=${`Delete ${title}?`} submit="Delete" look="danger" onSubmit=${remove}>
-    <p>${readingsOf(names, series)}</p>
-    ${dependentsText(dependents).map((text) => html`<p>${text}</p>`)}
-    <${Warnings} warnings=${warnings} />
-    <p><strong>This cannot be undone.</strong> If it sends again, it comes back without its history.</p>
-  <//>`;
-  return Boolean(await openDialog(question));
+  const names = plan.listed.map((one) => one.name);
+  const text = [
+    readingsOf(names, plan.series),
+    ...dependentsText(plan.dependents),
+    html`<strong>This cannot be undone.</strong> If it sends again, it comes back without its history.`,
+  ];
+  const premise = { what: "What this deletes", shown: promiseOf(plan), present };
+  const warnings = await warningsOf({ deletes: plan.deletes });
+  return confirm(`Delete ${title}?`, text, { onConfirm, premise, warnings });
 }
 
 /** Return the views that show any of these series, as they would be without them, and the series' prices. @param {Set<string>} keys */
@@ -98,9 +123,8 @@ function dependentsText({ views, meters }) {
   ].filter(Boolean);
 }
 
-/** They are looked up anew, so that an edit since the question is kept. @param {Set<string>} keys */
-async function forgetDependents(keys) {
-  const { views, meters } = await findDependents(keys);
+/** @param {Awaited<ReturnType<typeof findDependents>>} dependents */
+async function forgetDependents({ views, meters }) {
   for (const view of views)
     if (view.series.length) await call("ViewService/SetView", { view, replace: true });
     else await call("ViewService/DeleteView", { name: view.name });

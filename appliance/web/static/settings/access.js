@@ -15,6 +15,7 @@ import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 // A token that is this new is being typed into its program.
 const NEW_MS = 3600e3;
+const SEVERAL = "Separate several with commas. Write [,] for a comma in a name.";
 const RIGHTS = [
   ["write", "write readings"],
   ["read", "read readings"],
@@ -62,11 +63,17 @@ function describeUse({ use, created_unix_nano }, knownSince, silentPeers) {
     ${use.refusal ? html`<span class="use">Last refused ${when(use.refusal_unix_nano)}: ${use.refusal}</span>` : null}`;
 }
 
+/** Return the patterns of a field. A comma in brackets belongs to its pattern. @param {string} text */
+const patternsOf = (text) => [...new Set(text.split(/,(?![^[]*\])/).flatMap((part) => part.trim() || []))];
+
+/** @param {string} text */
+const checkPatterns = (text) => !patternsOf(text).length && "Fill this in.";
+
 function TokenDialog() {
   const form = useForm({ name: "", may: "write", series: "*", mayKeys: "", keys: "*" });
   const { name, may, series, mayKeys, keys } = form.values;
-  /** @param {string} kinds @param {string} glob */
-  const granted = (kinds, glob) => (kinds ? kinds.split(" ").map((kind) => [kind, [glob.trim()]]) : []);
+  /** @param {string} kinds @param {string} typed */
+  const granted = (kinds, typed) => (kinds ? kinds.split(" ").map((kind) => [kind, patternsOf(typed)]) : []);
   async function make() {
     if (!may && !mayKeys) throw new FieldError("may", "Allow it readings or keys.");
     try {
@@ -76,10 +83,10 @@ function TokenDialog() {
       throw new FieldError(failure.field.startsWith("rights.key_") ? "keys" : "series", sentence(failure.description));
     }
   }
-  const seriesField = html`<${Field} name="series" label="Of these series" required
-    hint="* is all of them. balcony/* is one sensor." />`;
-  const keysField = html`<${Field} name="keys" label="Of these keys" required
-    hint="* is all of them. pump/* is those that begin with pump/." />`;
+  const seriesField = html`<${Field} name="series" label="Of these series" required check=${checkPatterns}
+    hint="* is all of them. balcony/* is one sensor. ${SEVERAL}" />`;
+  const keysField = html`<${Field} name="keys" label="Of these keys" required check=${checkPatterns}
+    hint="* is all of them. pump/* is those that begin with pump/. ${SEVERAL}" />`;
   return html`<${FormDialog} title="Add a token" submit="Make the token" form=${form} onSubmit=${make}>
     <${Field} name="name" label="Name" required />
     <${Select} name="may" label="It may" choices=${RIGHTS} />
@@ -99,11 +106,18 @@ async function askForToken() {
   return token;
 }
 
+/** Return the premise that a token's name has not gone to a new one. @param {Proto.Token} token */
+function sameToken({ name, created_unix_nano }) {
+  const present = async () =>
+    (await call("AccessService/ListTokens")).tokens.find((each) => each.name === name)?.created_unix_nano;
+  return { what: "This token", shown: created_unix_nano, present };
+}
+
 /** @param {Proto.Token} token @param {string} knownSince @param {string[]} silentPeers */
 const tokenRow = (token, knownSince, silentPeers) =>
   html`<${Item} key=${token.name} name=${token.name}
       about=${[describeToken(token), describeUse(token, knownSince, silentPeers)]}>
-    <${DeleteButton} verb="Revoke" what=${token.name}
+    <${DeleteButton} verb="Revoke" what=${token.name} premise=${sameToken(token)}
       text="Programs with this token are refused at once. Their readings stay."
       onConfirm=${() => call("AccessService/RevokeToken", { name: token.name })} />
   <//>`;
@@ -156,12 +170,15 @@ function loginRow(login, isLink) {
     : `That browser ${session.required ? "is logged out" : "loses its login"} at once.`;
   const stillOpen = session.required ? "" : " But it can go on looking, because this node requires no login for that.";
   const text = isLink ? "Its link stops working at once." : ending + stillOpen;
+  const present = async () => (await call("LoginService/ListLogins")).links.some(({ id }) => id === login.id);
+  const premise = isLink ? { what: "This link was opened, or it", shown: true, present } : undefined;
   async function end() {
     await call("LoginService/EndLogin", { id: login.id });
     if (isOwn) await refreshSession();
   }
   return html`<${Item} key=${login.id} name=${name} about=${about.filter(Boolean).join(" · ")}>
-    <${DeleteButton} verb="End" what="the login of ${name}" action="End the login" text=${text} onConfirm=${end} />
+    <${DeleteButton} verb="End" what="the login of ${name}" action="End the login" text=${text}
+      premise=${premise} onConfirm=${end} />
   <//>`;
 }
 

@@ -1,14 +1,21 @@
 // The shared address: who holds it, and the forms that set and delete it.
 
-import { call, refuseStale } from "../call.js";
+import { call } from "../call.js";
 import { isLoopback, splitAddress } from "../connect/addresses.js";
-import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { checkPremise, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Field } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { ChangeButton, DeleteButton, section } from "./section.js";
 
 const IPV4 = /^\d{1,3}(\.\d{1,3}){3}$/;
+
+/** @param {string} shown */
+const sameAddress = (shown) => ({
+  what: "The shared address",
+  shown,
+  present: async () => (await call("AddressService/GetAddress")).address,
+});
 
 /** Resolve to a true value if an address was set. `nearby` is an address in the nodes' network, for the example. */
 export const askForAddress = (nearby = "", present = "", initial = present) =>
@@ -26,7 +33,7 @@ function AddressDialog({ nearby, present, initial }) {
   const values = { address: initial };
   /** @param {typeof values} typed */
   async function set({ address }) {
-    refuseStale("The shared address", present, (await call("AddressService/GetAddress")).address);
+    await checkPremise(sameAddress(present));
     setProbing(true);
     return call("AddressService/SetAddress", { address: address.trim() }).finally(() => setProbing(false));
   }
@@ -60,7 +67,7 @@ export const AddressSection = section(
       ${!holder && html`<${Warning}><p>No node holds it now, so devices that use it reach no node.</p><//>`}
       ${obstacles.map(({ node, reason }) => html`<${Warning}><p>${node} cannot hold it: ${reason}</p><//>`)}
       <div class="actions">
-        <${DeleteButton} verb="Delete" what="the shared address" text=${text}
+        <${DeleteButton} verb="Delete" what="the shared address" text=${text} premise=${sameAddress(address)}
           onConfirm=${() => call("AddressService/DeleteAddress")} />
         ${
           holder

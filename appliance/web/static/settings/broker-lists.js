@@ -4,7 +4,7 @@ import { call, millisecondsOf } from "../call.js";
 import { bytes, count, counted, since, text } from "../format.js";
 import { Dialog } from "../ui/dialogs.js";
 import { Field, FormContext, Select, useForm } from "../ui/forms.js";
-import { useAnswer } from "../ui/hooks.js";
+import { useAnswer, useListener } from "../ui/hooks.js";
 import { breakable, ErrorLine, toast } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { DeleteButton, Item, Items, Reloading } from "./section.js";
@@ -38,6 +38,7 @@ function usePages(selection, list, show) {
   const page_token = tokens.at(-1) ?? "";
   const ask = async () => ({ selection, page: await list({ selection, page_size: PAGE_SIZE, page_token }) });
   const { answer, error, reload } = useAnswer(ask, [key, page_token], { after_ms: TYPING_MS });
+  useListener(document, "stale", reload);
   if (error || !answer) return error ? html`<${ErrorLine} error=${error} />` : html`<p class="hint">Loading …</p>`;
   const next = answer.page.next_page_token;
   /** @param {string} name @param {string[]} wanted */
@@ -73,8 +74,12 @@ function clientRow({ client_id, user, address, connected, away_since_unix_nano, 
     queued_count && `${count(queued_count)} queued`,
   ];
   const lost = "Its subscriptions and queued messages are deleted.";
+  const present = async () =>
+    (await call("MqttService/ListMqttClients", { selection: { client_id, user } })).clients[0]?.connected;
+  const premise = connected ? undefined : { what: "This client is back, or it", shown: false, present };
   return html`<${Item} key=${`${user}\0${client_id}`} name=${client_id} about=${about.filter(Boolean).join(" · ")}>
-    <${DeleteButton} verb="Delete" what=${client_id} onConfirm=${() => deleteClients({ client_id, user })}
+    <${DeleteButton} verb="Delete" what=${client_id} premise=${premise}
+      onConfirm=${() => deleteClients({ client_id, user })}
       text=${connected ? `${lost} It loses its connection, and may connect again.` : lost} />
   <//>`;
 }

@@ -2,6 +2,7 @@
 
 import { call, refuseStale } from "../call.js";
 import { AloneChoice, addUser, switchBrokerOn } from "../connect/credentials.js";
+import { checkFilters } from "../connect/filters.js";
 import { count } from "../format.js";
 import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
@@ -140,7 +141,7 @@ async function askForUser() {
     <${Field} name="name" label="Name" required />
     <${Field} name="password" label="Password" type="password" autocomplete="new-password"
       hint="The one that your devices have. Leave it empty to have one made." />
-    <${Field} name="publish" label="Topics" multiline
+    <${Field} name="publish" label="Topics" multiline check=${checkFilters}
       hint="One filter in a line, such as tele/#. Leave it empty for all topics." />
   <//>`);
   if (user?.secret)
@@ -153,10 +154,14 @@ async function askForUser() {
   return user;
 }
 
+/** @param {string} name */
+const findUser = async (name) => (await call("MqttService/ListMqttUsers")).users.find((user) => user.name === name);
+
 /** @param {Proto.MqttUser} user */
 const userRow = (user) =>
   html`<${Item} key=${user.name} name=${user.name} about=${describeUser(user)}>
     <${DeleteButton} verb="Revoke" what=${user.name}
+      premise=${{ what: "This user", shown: user, present: () => findUser(user.name) }}
       text="Its devices lose their connection at once. Their readings stay."
       onConfirm=${() => call("MqttService/DeleteMqttUser", { name: user.name })} />
   <//>`;

@@ -101,11 +101,16 @@ function matches({ sensor_count, sensors, regular_count, regular_sensors, doubtf
     ${doubtful_count > 0 && html`<p>${doubtful}</p>`} ${regular_count > 0 && regulars}`;
 }
 
+/** @param {string} filter */
+const findRule = async (filter) =>
+  (await call("MqttIgnoreService/ListIgnoreRules")).rules.find((rule) => rule.filter === filter);
+
 /** @param {Rule} rule */
 const ruleRow = (rule) =>
   html`<${Item} key=${rule.filter} name=${rule.filter}
       about=${rule.exceptions.length ? `Except ${rule.exceptions.join(", ")}` : "Delivered, but not stored."}>
     <${DeleteButton} verb="Remove" what=${rule.filter} text="Its messages are stored again."
+      premise=${{ what: "This rule", shown: rule, present: () => findRule(rule.filter) }}
       onConfirm=${() => call("MqttIgnoreService/DeleteIgnoreRule", { filter: rule.filter })} />
   <//>`;
 

@@ -1,7 +1,7 @@
 // Further machines: the line that lets one join, and which of them vote.
 
 import { CallError, call, millisecondsOf } from "../call.js";
-import { rolesOf } from "../cluster/members.js";
+import { askStanding, rolesOf } from "../cluster/members.js";
 import { shellCommand } from "../shell.js";
 import { list, since } from "../format.js";
 import { live, useLive } from "../live.js";
@@ -70,7 +70,10 @@ export function JoinCard() {
 function demote(member, voters) {
   const text = promiseOf(list(voters.filter((name) => name !== member)), member);
   const onConfirm = () => call("ClusterService/DemoteMember", { member });
-  return confirm(`Make ${member} a replica?`, text, { action: "Make it a replica", look: "primary", onConfirm });
+  const present = async () => (await askStanding(member)).voters;
+  const premise = { what: "A voter", shown: [...voters].sort(), present };
+  const options = { action: "Make it a replica", look: "primary", onConfirm, premise };
+  return confirm(`Make ${member} a replica?`, text, options);
 }
 
 /** @param {Proto.CreateInviteResponse} made */

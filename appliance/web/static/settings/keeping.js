@@ -2,7 +2,7 @@
 
 import { call, get, millisecondsOf } from "../call.js";
 import { count, counted, duration } from "../format.js";
-import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
+import { checkPremise, confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
@@ -12,6 +12,7 @@ import { Space } from "./space.js";
 
 /**
  * @import { Proto } from "#api"
+ * @import { Premise } from "../ui/dialogs.js"
  * @typedef {Proto.GetPolicyForecastResponse} Forecast
  */
 
@@ -22,8 +23,6 @@ const DAY_NANO = 24n * HOUR_NANO;
 const DROP_STEPS = 64;
 const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String(BigInt(days) * DAY_NANO));
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "", stddev: false };
-const CHANGED_MEANWHILE =
-  "This rule was made, changed or removed meanwhile, so nothing was done. Cancel to see how it is now.";
 
 const isAll = (/** @type {Proto.Policy} */ { sensor, metric }) => sensor === "*" && metric === "*";
 const isLimited = (/** @type {Proto.Policy} */ policy) =>
@@ -79,16 +78,45 @@ const losesReadings = ({ warnings }) => warnings.some(({ code }) => code === "re
 /** Return whether a rule would match no series at all. @param {Forecast} forecast */
 const matchesNothing = ({ series_count, overruling }) => !Number(series_count) && !overruling.length;
 
+const listPolicies = async () => (await call("PolicyService/ListPolicies")).policies;
+
+/** Return the stored policy with the globs of this one. @param {Proto.Policy[]} policies @param {Proto.Policy} policy */
+const ownIn = (policies, { sensor, metric }) =>
+  policies.find((other) => other.sensor === sensor && other.metric === metric);
+
+/**
+ * Ask what setting or deleting a policy would do. The premise is that policy, and those that share its series.
+ * @param {Proto.Policy[]} policies as they are shown @param {Proto.Policy} policy
+ * @returns {Promise<{ forecast: Forecast, premise: Premise }>}
+ */
+async function foresee(policies, policy, deletes = false) {
+  const { sensor, metric } = policy;
+  const ask = () => call("PolicyService/GetPolicyForecast", { policy: deletes ? { sensor, metric } : policy, deletes });
+  /** @param {Proto.Policy[]} all @param {Forecast} forecast */
+  function involved(all, { successors, overruling, displaced }) {
+    const others = [...successors, ...[...overruling, ...displaced].map((other) => other.policy)];
+    return [ownIn(all, policy), others.map((other) => JSON.stringify(other)).sort()];
+  }
+  const asked = JSON.stringify(await listPolicies());
+  const forecast = await ask();
+  async function present() {
+    const all = await listPolicies();
+    // A forecast counts readings, which can take long.
+    return involved(all, JSON.stringify(all) === asked ? forecast : await ask());
+  }
+  return { forecast, premise: { what: "A rule for these series", shown: involved(policies, forecast), present } };
+}
+
 /**
  * Say what a policy would delete, and resolve to whether it was then set.
- * @param {Proto.Policy} policy @param {Forecast} forecast @param {() => Promise<void>} refuseStale
+ * @param {Proto.Policy} policy @param {Forecast} forecast @param {Premise} premise
  */
-function save(policy, forecast, refuseStale) {
-  const set = () => refuseStale().then(() => call("PolicyService/SetPolicy", { policy }));
+function save(policy, forecast, premise) {
+  const set = () => call("PolicyService/SetPolicy", { policy });
   const { warnings } = forecast;
   const isIdle = matchesNothing(forecast) && !isAll(policy);
   const mayDelete = isLimited(policy) && (isAll(policy) || Number(forecast.series_count) > 0);
-  if (!isLimited(policy) && !warnings.length && !isIdle) return set();
+  if (!isLimited(policy) && !warnings.length && !isIdle) return checkPremise(premise).then(set);
   const losing = losesReadings(forecast);
   const text = [
     `${describe(policy)}: that applies to ${count(Number(forecast.series_count))} series.`,
@@ -102,11 +130,12 @@ function save(policy, forecast, refuseStale) {
     action: losing ? "Delete old readings" : isIdle ? "Set it anyway" : "Set the rule",
     look: losing ? "danger" : "primary",
     onConfirm: set,
+    premise,
     warnings,
   });
 }
 
-/** Change a policy, or add one. Resolve to whether the list is outdated. @param {Proto.Policy[]} policies @param {Proto.Policy} [policy] */
+/** Change a policy, or add one. Resolve to whether that was done. @param {Proto.Policy[]} policies @param {Proto.Policy} [policy] */
 async function edit(policies, policy) {
   const first = policy ?? { ...NO_RULE, sensor: "", keep_nano: String(365n * DAY_NANO) };
   const values = {
@@ -116,33 +145,26 @@ async function edit(policies, policy) {
     ...rollUpValues(first),
     stddev: first.stddev || !first.roll_ups.length,
   };
-  let isStale = false;
   /** Refuse a wrong policy while the form is open, and return the step that follows. @param {typeof values} typed */
   async function check(typed) {
     const { sensor, metric, keep, stddev } = typed;
     const rollUps = rollUpsOf(typed, first);
     const asked = { ...first, ...rollUps, keep_nano: keep, stddev: stddev && rollUps.roll_ups.length > 0 };
     if (!policy) Object.assign(asked, { sensor: sensor.trim(), metric: metric.trim() });
-    /** @param {Proto.Policy[]} all */
-    const ownIn = (all) => all.find((other) => other.sensor === asked.sensor && other.metric === asked.metric);
-    if (!policy && ownIn(policies)) throw new FieldError("metric", "These series have a rule: change that one.");
-    async function refuseStale() {
-      const present = await call("PolicyService/ListPolicies");
-      if (JSON.stringify(ownIn(present.policies)) === JSON.stringify(ownIn(policies))) return;
-      isStale = true;
-      throw new Error(CHANGED_MEANWHILE);
-    }
-    await refuseStale();
+    const shown = ownIn(policies, asked);
+    if (!policy && shown) throw new FieldError("metric", "These series have a rule: change that one.");
+    const present = async () => ownIn(await listPolicies(), asked);
+    await checkPremise({ what: shown ? "This rule" : "This rule was made, or it", shown, present });
     if (!BigInt(keep) && !asked.roll_ups.length) {
       if (!isAll(asked)) throw new FieldError("keep", "Without averages, a rule needs an end. Choose 100 years.");
       // Without any rule, all readings are kept for ever.
-      return () => !policies.some(isAll) || remove(asked, refuseStale);
+      return () => !policies.some(isAll) || remove(policies, asked);
     }
-    const forecast = await call("PolicyService/GetPolicyForecast", { policy: asked });
+    const { forecast, premise } = await foresee(policies, asked);
     const stored = policy || !matchesNothing(forecast) ? [] : await sensorsNamed(asked.sensor);
     if (stored.length && !stored.includes(asked.sensor))
       throw new FieldError("sensor", `This is a display name. Type the stored one: ${stored.slice(0, 3).join(" or ")}`);
-    return () => save(asked, forecast, refuseStale);
+    return () => save(asked, forecast, premise);
   }
   const series = html`<${Field} name="sensor" label="Sensors" required placeholder="zigbee2mqtt/*"
       hint="The stored name, not the display name. * stands for any text." />
@@ -155,19 +177,22 @@ async function edit(policies, policy) {
     <${Checkbox} name="stddev" label="Keep RMS and standard deviation with the averages"
       hint="Vibration, sound and alternating current need them." />
   <//>`);
-  return (await next?.()) || isStale;
+  return next?.();
 }
 
-/** Say what follows without a policy, and resolve to whether it was then removed. @param {Proto.Policy} policy */
-async function remove(policy, refuseStale = async () => {}) {
+/**
+ * Say what follows without a policy, and resolve to whether it was then removed.
+ * @param {Proto.Policy[]} policies @param {Proto.Policy} policy
+ */
+async function remove(policies, policy) {
   const { sensor, metric } = policy;
-  const forecast = await call("PolicyService/GetPolicyForecast", { policy: { sensor, metric }, deletes: true });
-  const onConfirm = () => refuseStale().then(() => call("PolicyService/DeletePolicy", { sensor, metric }));
+  const { forecast, premise } = await foresee(policies, policy, true);
+  const onConfirm = () => call("PolicyService/DeletePolicy", { sensor, metric });
   const rules = forecast.successors
     .map((successor) => `${nameOf(successor)}: ${describe(successor).toLowerCase()}`)
     .join(". ");
   // The owner has chosen "for ever" in a form, and gets just that.
-  if (!rules && isAll(policy) && !forecast.warnings.length) return onConfirm();
+  if (!rules && isAll(policy) && !forecast.warnings.length) return checkPremise(premise).then(onConfirm);
   const losing = losesReadings(forecast);
   const text = rules
     ? `${count(Number(forecast.series_count))} series will then follow the next rule that matches. ${rules}.`
@@ -175,12 +200,14 @@ async function remove(policy, refuseStale = async () => {}) {
   return confirm(`Remove the rule for ${nameOf(policy)}?`, text, {
     action: losing ? "Remove it and delete old readings" : "Remove the rule",
     onConfirm,
+    premise,
     warnings: forecast.warnings,
   });
 }
 
 /** Show the cluster's time and what is too old by it, and resolve to whether it was then confirmed. */
 async function confirmTime() {
+  const premise = { what: "A rule", shown: await listPolicies(), present: listPolicies };
   const forecast = await call("PolicyService/GetPolicyForecast", { confirms_time: true });
   const { time_unix_nano, is_time_synchronized } = forecast;
   const time = new Date(millisecondsOf(time_unix_nano)).toLocaleString(undefined, {
@@ -193,6 +220,7 @@ async function confirmTime() {
     warnings: forecast.warnings,
     action: losing ? "Confirm it and delete old readings" : "Confirm the date",
     look: losing ? "danger" : "primary",
+    premise,
     onConfirm: () => call("PolicyService/ConfirmTime", { time_unix_nano }),
   });
 }
@@ -200,9 +228,8 @@ async function confirmTime() {
 /** @param {Proto.Policy} policy @param {Proto.Policy[]} policies */
 function policyRow(policy, policies) {
   const name = nameOf(policy);
-  const removing = html`<${ChangeButton} class="danger" aria-label="Remove ${name}" onPress=${() => remove(policy)}>
-    Remove
-  <//>`;
+  const removing = html`<${ChangeButton} class="danger" aria-label="Remove ${name}"
+    onPress=${() => remove(policies, policy)}>Remove<//>`;
   return html`<${Item} key=${JSON.stringify([policy.sensor, policy.metric])} name=${name} about=${describe(policy)}>
     <${ChangeButton} aria-label="Change ${name}" onPress=${() => edit(policies, policy)}>Change<//>
     ${!isAll(policy) && removing}

@@ -1,7 +1,7 @@
 // A section of Settings, which loads by itself, and its lists and buttons.
 
 import { confirm } from "../ui/dialogs.js";
-import { useAnswer } from "../ui/hooks.js";
+import { useAnswer, useListener } from "../ui/hooks.js";
 import { Button, breakable, Card, ErrorLine } from "../ui/parts.js";
 import { createContext, html, useContext, useRef } from "../ui/preact.js";
 import { warningsOf } from "../ui/warnings.js";
@@ -24,6 +24,7 @@ export const section = (title, ask, show, isAwaiting) =>
     const { answer, error, reload } = useAnswer(ask, [], {
       every_ms: (last) => (last && isAwaiting?.(last) ? AWAITED_EVERY_MS : 0),
     });
+    useListener(document, "stale", reload);
     function renew() {
       // The button that has the keyboard's focus may be gone afterwards.
       if (card.current?.contains(document.activeElement)) card.current.focus({ preventScroll: true });
@@ -59,7 +60,8 @@ export function ChangeButton({ onPress, ...props }) {
  * Show a button such as "Revoke", which asks first. `what` completes its name and its question. `text` says what
  * follows.
  * @param {{ verb: string, what: string, text: string, onConfirm: () => unknown, title?: string,
- *   action?: string, label?: string, warnOf?: import("#api").ProtoInput.ListWarningsRequest }} props
+ *   action?: string, label?: string, warnOf?: import("#api").ProtoInput.ListWarningsRequest,
+ *   premise?: import("../ui/dialogs.js").Premise }} props
  *   `label` replaces the verb on the button
  */
 export function DeleteButton({
@@ -71,8 +73,10 @@ export function DeleteButton({
   action = verb,
   label,
   warnOf,
+  premise,
 }) {
-  const ask = async () => confirm(title, text, { action, onConfirm, warnings: warnOf && (await warningsOf(warnOf)) });
+  const ask = async () =>
+    confirm(title, text, { action, onConfirm, premise, warnings: warnOf && (await warningsOf(warnOf)) });
   return html`<${ChangeButton} class="danger" aria-label=${label ?? `${verb} ${what}`} onPress=${ask}>
     ${label ?? verb}
   <//>`;

@@ -1,5 +1,6 @@
 // Dialogs, which are sheets from the bottom on a phone. Back closes one, and so does leaving the page.
 
+import { refuseStale } from "../call.js";
 import { catchBack } from "../places.js";
 import { Form } from "./forms.js";
 import { useId, useListener } from "./hooks.js";
@@ -66,19 +67,42 @@ export function FormDialog({ title, onSubmit, ...props }) {
 }
 
 /**
+ * What a question relies on. It holds only what the question promises, and no count or time of readings, which change
+ * all the time.
+ * @typedef {{ what: string, shown: unknown, present: () => Promise<unknown> }} Premise `what`: as for `refuseStale`
+ */
+
+/** Refuse a step whose premise no longer holds, and let the lists behind the dialog load again. @param {Premise} premise */
+export async function checkPremise({ what, shown, present }) {
+  const found = await present();
+  try {
+    refuseStale(what, shown, found);
+  } catch (refusal) {
+    document.dispatchEvent(new Event("stale"));
+    throw refusal;
+  }
+}
+
+/**
  * Ask before a step that cannot be undone. Resolve to whether the reader agreed and `onConfirm` succeeded.
+ * The question may stay open for hours, so its `premise` is checked just before `onConfirm`.
  * @param {string} title
- * @param {Children} text
- * @param {{ action?: string, look?: string, onConfirm?: () => unknown,
+ * @param {Children} text one paragraph, or a list of them
+ * @param {{ action?: string, look?: string, onConfirm?: () => unknown, premise?: Premise,
  *   warnings?: import("#api").Proto.ChangeWarning[] }} options
  */
 export async function confirm(
   title,
   text,
-  { action = "Delete", look = "danger", onConfirm = () => {}, warnings } = {},
+  { action = "Delete", look = "danger", onConfirm = () => {}, premise, warnings } = {},
 ) {
-  const question = html`<${FormDialog} title=${title} submit=${action} look=${look}
-    onSubmit=${onConfirm}><p>${text}</p><${Warnings} warnings=${warnings} /><//>`;
+  async function submit() {
+    if (premise) await checkPremise(premise);
+    return onConfirm();
+  }
+  const question = html`<${FormDialog} title=${title} submit=${action} look=${look} onSubmit=${submit}>
+    ${[text].flat().map((paragraph) => html`<p>${paragraph}</p>`)}<${Warnings} warnings=${warnings} />
+  <//>`;
   return (await openDialog(question)) !== undefined;
 }
 
