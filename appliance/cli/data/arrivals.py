@@ -26,7 +26,7 @@ WEAR_COLUMNS: Final = ("node", "way", "name", "client", "address", "last_hour_by
 def arrivals(connection: Connection, is_refused_only: bool, is_by_wear: bool, output: str) -> None:
     """Show who last wrote to each node, and who was refused and why. The newest comes last.
 
-    A refusal is red for ten minutes, and for as long as its sender has stored nothing since. Then it is grey. Each
+    A refusal is red for ten minutes, and until its sender stores again or is revoked. Then it is grey. Each
     node keeps this list in memory, until it restarts.
 
     \b
