@@ -3,8 +3,9 @@
 A *form* is a payload without these. When a form comes for the second time, the parser reads it once with unique
 placeholders for the numbers, which shows the series of each. Later messages of the form skip the parser.
 
-Invariant: the result is the parser's, but for the texts of omissions. A form is used only if each number is a reading
-or the message's time, and while the parser would get the same answers about series. Loop thread only.
+Invariant: the result is the parser's, but for the texts of omissions. A form is used only while the numbers
+that are neither readings nor its time stay the same, and the parser would get the same answers about series. Loop
+thread only.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from functools import partial
 from itertools import repeat
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from appliance.ingest.readings import Series
@@ -69,6 +70,9 @@ class _Layout(Struct, frozen=True):
     discovered: dict[Series, bool]
     """All that the parser has asked about series, with the answers."""
 
+    fixed: dict[int, bytes]
+    """The numbers that are no readings, such as a firmware's version, by their index. They belong to the form."""
+
 
 class _PayloadForm(Struct):
     pieces: list[bytes]
@@ -78,6 +82,9 @@ class _PayloadForm(Struct):
     is_parsed: bool = False
     layout: _Layout | None = None
     """None until the form comes again, and if only the parser can read it."""
+
+    fixed: dict[int, bytes] = field(default_factory=dict)
+    """The last message's numbers at the indexes that a layout has found to be fixed."""
 
 
 class PayloadForms:
@@ -108,12 +115,18 @@ class PayloadForms:
             size_bytes = len(topic) + len(payload) + (len(pieces) + payload.count(b",")) * _PART_BYTES
             self._forms.put(topic, _PayloadForm(pieces, unusable_times), size_bytes)
             return None
+        numbers = parts[1::2]
+        if form.fixed and form.fixed != (fixed := {index: numbers[index] for index in form.fixed}):
+            # A counter of messages changes each time, so its form is never parsed again.
+            form.fixed, form.is_parsed = fixed, False
+            return None
         if not form.is_parsed or (form.layout and self._is_outdated(form.layout, is_discovered)):
             form.is_parsed = True
-            form.layout = self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered)
+            form.layout = self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered, {})
+            form.fixed = form.layout.fixed if form.layout else {}
         if (layout := form.layout) is None:
             return None
-        contents = [*map(float, parts[1::2]), *layout.constants]
+        contents = [*map(float, numbers), *layout.constants]
         if layout.time_number is not None:
             key, index = layout.time_number
             if (time_ns := own_time({key: contents[index]}, now_ns).time_ns) is None:
@@ -134,21 +147,22 @@ class PayloadForms:
         time_ns: int | None,
         now_ns: int,
         is_discovered: IsDiscovered,
+        fixed: dict[int, bytes],
     ) -> _Layout | None:
         """Parse a payload with placeholders for its numbers. Return None if its form always needs the parser.
 
-        dated: the text of its time, which gives `time_ns`.
+        dated: the text of its time, which gives `time_ns`. fixed: the numbers that get no placeholder, by their index.
         """
         marked = _NUMBER.split(payload)
+        numbers = marked[1::2]
         # The placeholders are plausible times, so a key that can hold the message's time shows itself.
-        placeholders = [now_ns // SECOND_NS - index + 0.125 for index in range(len(marked) // 2)]
-        marked[1::2] = [b"%.3f" % placeholder for placeholder in placeholders]
-        payload = b"".join(marked)
+        placeholders = [now_ns // SECOND_NS - index + 0.125 for index in range(len(numbers))]
+        marked[1::2] = [fixed.get(index) or b"%.3f" % each for index, each in enumerate(placeholders)]
         existing: dict[tuple[Series, bool], bool] = {}
         discovered: dict[Series, bool] = {}
         reader = MessageReader(
             topic,
-            payload,
+            b"".join(marked),
             now_ns,
             self._filters,
             lambda series, is_text: existing.setdefault((series, is_text), self._exists(series, is_text)),
@@ -160,42 +174,54 @@ class PayloadForms:
         except MessageRefused:
             return None
         found = reader.found
-        is_named_by_content = (
-            found.naming is not NameSource.TOPIC
-            or reader.items.has_found
-            or found.identifiers
-            or found.claims
-        )
+        is_named_by_content = found.naming is not NameSource.TOPIC or reader.items.has_found or found.claims
         if is_named_by_content or found.ahead_ns is not None or not found.values:
             return None
 
-        unread = {placeholder: index for index, placeholder in enumerate(placeholders)}
+        unread = {placeholder: index for index, placeholder in enumerate(placeholders) if index not in fixed}
         # An escape could hide a second key of a time.
-        keys = [] if b"\\" in payload else _TIME_KEY.findall(payload)
-        time_number = None
+        keys = [] if b"\\" in payload else _TIME_KEY.findall(b"".join(marked))
         if dated and len(keys) != 1:
             return None
-        if len(keys) == 1 and keys[0][1] in marked[1::2]:
+        time_number, own_ns = None, time_ns
+        if len(keys) == 1 and keys[0][1] in marked[1::2] and float(keys[0][1]) in unread:
             key, placeholder = keys[0][0].decode(), float(keys[0][1])
             time_number = key, unread[placeholder]
-            time_ns = own_time({key: placeholder}, now_ns).time_ns
-
-        indexes: list[int] = []
-        constants: list[float | str] = []
-        for _, content, own_ns in found.values:
-            holds_time = dated is not None and isinstance(content, str) and dated[2].decode() in content
-            if own_ns != time_ns or holds_time:
-                return None
-            if isinstance(content, float) and content in unread:
-                indexes.append(unread.pop(content))
-            else:
-                indexes.append(len(placeholders) + len(constants))
-                constants.append(content)
+            own_ns = own_time({key: placeholder}, now_ns).time_ns
+        if not _have_time(found.values, own_ns, dated[2].decode() if dated else None):
+            return None
+        indexes, constants = _indexes_of(found.values, unread, len(numbers))
         if time_number:
             unread.pop(placeholders[time_number[1]], None)
-        if unread:
+        if unread and not fixed:
+            fixed = {index: numbers[index] for index in unread.values()}
+            return self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered, fixed)
+        if unread or not {text for _, text in found.identifiers}.isdisjoint(map(str, placeholders)):
             return None
         series = [value.series for value in found.values]
         return _Layout(
-            replace(found, values=[]), series, indexes, constants, time_number, existing, discovered
+            replace(found, values=[]), series, indexes, constants, time_number, existing, discovered, fixed
         )
+
+
+def _have_time(values: list[Value], time_ns: int | None, time_text: str | None) -> bool:
+    """Return whether all values have the message's time, and none holds its text, which the form lacks."""
+    return all(
+        own_ns == time_ns and not (time_text and isinstance(content, str) and time_text in content)
+        for _, content, own_ns in values
+    )
+
+
+def _indexes_of(
+    values: list[Value], unread: dict[float, int], number_count: int
+) -> tuple[list[int], list[float | str]]:
+    """Return `indexes` and `constants` of a layout, and remove the placeholders of the values from `unread`."""
+    indexes: list[int] = []
+    constants: list[float | str] = []
+    for _, content, _ in values:
+        if isinstance(content, float) and content in unread:
+            indexes.append(unread.pop(content))
+        else:
+            indexes.append(number_count + len(constants))
+            constants.append(content)
+    return indexes, constants

@@ -135,3 +135,13 @@ def test_a_form_with_a_time_needs_the_parser_only_if_the_time_is_not_plausible()
 def test_a_message_whose_time_is_ahead_has_no_form_because_the_clock_will_reach_it(payload: bytes) -> None:
     forms = PayloadForms(FILTERS, never)
     assert [forms.read("room/plug", payload, NOW_NS, never) for _ in range(2)] == [None, None]
+
+
+def test_a_number_that_is_no_reading_belongs_to_the_form() -> None:
+    forms = PayloadForms(FILTERS, never)
+    versions = (7, 7, 7, 8, 8, 9, 10)
+    found = [
+        forms.read("room/plug", b'{"power":%d,"update":{"version":%d}}' % (power, version), NOW_NS, never)
+        for power, version in enumerate(versions)
+    ]
+    assert [each and each.values[0].content for each in found] == [None, 1, 2, None, 4, None, None]
