@@ -191,6 +191,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "origin_left_out": _private(WARNING),
     "origins_full": _private(WARNING),
     "device_renamed": _private(HINT),
+    "identifier_changes": _private(HINT),
     "unit_changed": _private(HINT),
     "device_change_unfinished": _private(CRITICAL, Notify(LEADER, "no change of a device is unfinished", CHORE_NS)),
     "replaced_device_sends": _private(CRITICAL, Notify(LEADER, "it no longer reports a replaced device", CHORE_NS)),

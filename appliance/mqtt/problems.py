@@ -240,7 +240,10 @@ def _with_declaration(found: RecentEntries[str, str], is_undeclared: Callable[[s
         return ""
     listed = ", ".join(f"{_shown(topic)} (by {_shown(path)})" for topic, path in paths)
     topic, path = paths[0]
-    return f"{listed}. To keep them apart, type `{_declaring(topic, path.rpartition('.')[2])}`. {_RENAMING}"
+    return (
+        f"{listed}. To keep them apart, type `{_declaring(topic, path.rpartition('.')[2])}`. {_RENAMING}. "
+        "If it is one device, leave out --name"
+    )
 
 
 def _declaring(topic: str, key: str) -> str:

@@ -341,3 +341,47 @@ async def test_after_an_upgrade_each_series_goes_on_with_the_first_thing_that_co
             "boards x": [4, 5, 4, 4],
             "boards@id:attic x": [5, 5],
         }
+
+
+@pytest.mark.parametrize(
+    ("topic", "key", "is_one_device"),
+    [
+        ("shellies/plug-A1/info", "serial", True),
+        ("zigbee2mqtt/Radiator", "sensor", True),
+        ("home/zigbee2mqtt_2/hall/Radiator", "sensor", True),
+        ("owntracks/kim/phone", "address", True),
+        ("espresense/devices/phone:kim/hall", "mac", True),
+        ("home/OMG/BTtoMQTT/A4C138", "mac", True),
+        ("ebusd/bai/FlowTemp", "sensor", True),
+        ("shellies/announcements", "serial", False),
+        ("espresense/rooms/hall", "mac", False),
+        ("my_ebusd/data", "sensor", False),
+    ],
+)
+async def test_an_identifier_makes_no_twin_at_a_topic_of_one_device(
+    house, topic: str, key: str, is_one_device: bool
+) -> None:
+    await house.send(*((topic, {key: name, "t": 1, "l": [{"note": "x", "value": 2}]}) for name in "abab"))
+    assert len(await stored(house)) == (2 if is_one_device else 4)
+    assert not house.problems
+
+
+@pytest.mark.parametrize(
+    ("key", "values", "is_reported"),
+    [
+        *((key, "aba", True) for key in ("location", "room", "name", "deviceName", "client_id")),
+        ("client_id", (1, 2, 1), True),
+        ("location", "aaaabbb", False),
+        ("location", "aaaabbba", True),
+        ("room", (20.5, 21, 20.5), False),
+        ("room", ("20.5", "21", "20.5"), False),
+    ],
+)
+async def test_keys_that_may_be_places_name_nothing_but_are_reported_if_they_take_turns(
+    house, key: str, values, is_reported: bool
+) -> None:
+    await house.send(*(("s", {key: value, "t": 1}) for value in values))
+    assert len(await values_of(house.node, "s", "t")) == len(values)
+    assert (
+        f"`raftberry mqtt keys set s --name {key}`" in house.problems.get("sensors_mixed", "")
+    ) is is_reported

@@ -29,6 +29,9 @@ HINTS_PER_SERIES_MAX: Final = 4
 RENAMED_MAX: Final = 4
 """The number of series that the hint of a rename names. One that has a reading under its new name is enough."""
 
+TWINS_MAX: Final = 10
+"""The number of twins that the hint of a new identifier names. With the longest names, more would not fit."""
+
 
 def discovery_hints(state: StateMachine, before: Described, after: Described, at: int) -> Iterator[Operation]:
     """Yield the operations that store hints for the renames and unit changes in an updated discovery topic.
@@ -55,7 +58,8 @@ def announced_rename_hints(state: StateMachine, old: Names, sensor: str, at: int
 def twin_hints(state: StateMachine, original: Names, twin: str, at: int) -> Iterator[Operation]:
     """Yield the operation, if any, for a device that has got a twin of a series, and may have replaced its device.
 
-    The series' hint about an earlier device gives way, so that passing devices do not displace all other hints.
+    The series' hint about an earlier device gives way, so that passing devices do not displace all other hints. The
+    new hint names the last twins too, newest first, which shows whether their identifiers ever return.
     """
     successors = {
         own.continuation.old_names: own.continuation.names
@@ -69,10 +73,13 @@ def twin_hints(state: StateMachine, original: Names, twin: str, at: int) -> Iter
     if any(hint.hardware == twin for hint in hints):
         return
     earlier = (hint for hint in hints if (hint.series[0].sensor, hint.series[0].metric) == old)
+    hint = DeviceChangeRecord(kind=DeviceChangeRecord.KIND_REPLACEMENT, hardware=twin, time_unix_nano=at)
+    hint.series.add(sensor=old[0], metric=old[1], at_unix_nano=at, new_sensor=twin)
     if replaced := next(earlier, None):
+        hint.series.extend(replaced.series[: TWINS_MAX - 1])
         yield delete_device_change(replaced)
-    one = DeviceChangeRecord.Series(sensor=old[0], metric=old[1], at_unix_nano=at, new_sensor=twin)
-    yield _adding(state, DeviceChangeRecord(kind=DeviceChangeRecord.KIND_REPLACEMENT, hardware=twin), one, [])
+    hint.id = state.descriptions.changes.last_id + 1
+    yield set_device_change(hint)
 
 
 def unit_hint(

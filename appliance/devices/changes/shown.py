@@ -31,6 +31,9 @@ LATE_NS: Final = 60 * SECOND_NS
 BY_HAND_NS: Final = 7 * DAY_NS
 """The distance from a change of unit within which the owner's own `convert` counts as its correction."""
 
+SUCCESSORS_MIN: Final = 5
+"""The number of twins since a series' last reading from which a replaced device no longer explains them."""
+
 
 class Progress(StrEnum):
     HINT = "hint"
@@ -120,12 +123,35 @@ def _new_identifier(state: StateMachine, hint: DeviceChangeRecord) -> ShownChang
     old_series, new_series = (state.find_series(*names) for names in both)
     if old_series is None or new_series is None or old_series.last_time >= one.at_unix_nano:
         return None
+    if len(_successors(state, hint)) >= SUCCESSORS_MIN:
+        return None
     old, new = (Descriptions(state).describe(*names) for names in both)
     if old.device == new.device or state.corrections.present.of_series(both[1]).continuation:
         return None
     return ShownChange(
         hint, new.device, f"{old.title} may have been replaced by {new.device_name}", old.device
     )
+
+
+def has_changing_identifier(state: StateMachine, record: DeviceChangeRecord) -> bool:
+    """Return whether a record is the hint of a series whose twins follow each other, and none has returned."""
+    if not is_hint(record) or record.kind != DeviceChangeRecord.KIND_REPLACEMENT:
+        return False
+    successors = _successors(state, record)
+    return len(successors) >= SUCCESSORS_MIN and all(
+        last_ns <= next_first_ns for (next_first_ns, _), (_, last_ns) in pairwise(successors)
+    )
+
+
+def _successors(state: StateMachine, hint: DeviceChangeRecord) -> list[tuple[int, int]]:
+    """Return the first and last times of a hint's twins that began after the old series ended, newest first."""
+    old = state.find_series(hint.series[0].sensor, hint.series[0].metric)
+    return [
+        (named.at_unix_nano, twin.last_time)
+        for named in hint.series
+        if old and named.at_unix_nano > old.last_time
+        if (twin := state.find_series(named.new_sensor, named.metric))
+    ]
 
 
 def _needs_conversion(state: StateMachine, hint: DeviceChangeRecord, one: DeviceChangeRecord.Series) -> bool:

@@ -8,11 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import lru_cache
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
 
-from appliance.mqtt.messages.key_words import KEY_END_CHARACTERS
+from appliance.mqtt.messages.key_words import KEY_END_CHARACTERS, is_identifier
 from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, LongInteger, Members
 from appliance.util.url_logins import without_url_logins
 
@@ -37,7 +38,13 @@ _DEVICE_KEYS: Final = frozenset((
 """Keys that name the sender of a message, as `_plain` spells them."""
 
 _CLAIMING_KEYS: Final = _DEVICE_KEYS - {"id", "idx", "model"}
-"""The others also number messages, or are shared by many devices."""
+"""The others also number messages, or are shared by many devices. No key is ever added, since that renames series."""
+
+_HINTING_KEYS: Final = frozenset((
+    "boardid", "clientid", "devicename", "entityid", "host", "hostname", "location", "name", "room", "sensorname",
+    "slaveid",
+))  # fmt: skip
+"""Keys that may name a sender, or say where one device is now. They only make the status ask, and name nothing."""
 
 _PROBE_KEY: Final = "Id"
 _PROBE_ID: Final = re.compile(r"[0-9A-Fa-f]{12,16}")
@@ -135,6 +142,24 @@ def claiming_identifier(key: str, value: object) -> str:
     # A board may call its one reading `sensor`.
     is_fraction = isinstance(value, float) and not value.is_integer()
     return name_text(value) if is_claiming_key(key) and not is_fraction else ""
+
+
+def possible_senders(content: Mapping[str, object]) -> list[tuple[str, str]]:
+    """Return the keys and values of an object that may tell its senders apart, although they name nothing.
+
+    A number counts only as an identifier, because `room` may be a temperature.
+    """
+    return [
+        (key, text)
+        for key, value in islice(content.items(), MEMBERS_MAX)
+        if len(key) <= KEY_END_CHARACTERS and _is_hinting(key) and (text := name_text(value))
+        if is_identifier(key, value) or (isinstance(value, str) and any(map(str.isalpha, text)))
+    ]
+
+
+@lru_cache(maxsize=4_096)
+def _is_hinting(key: str) -> bool:
+    return _plain(key) in _HINTING_KEYS
 
 
 def is_claiming_key(key: str) -> bool:

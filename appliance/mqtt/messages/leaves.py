@@ -87,11 +87,14 @@ def positions_of(parent: Leaf) -> Iterator[Leaf]:
 
 
 def leaves_of(
-    root: Leaf, items_of: Callable[[Leaf], Iterator[Leaf | None]] = positions_of
+    root: Leaf,
+    items_of: Callable[[Leaf], Iterator[Leaf | None]] = positions_of,
+    *,
+    finds_devices: bool = False,
 ) -> Iterator[Leaf | None]:
     """Yield the scalar values of parsed JSON depth-first, with their paths, and None wherever the caller may yield.
 
-    items_of: yields the items of a list.
+    items_of: yields the items of a list. finds_devices: whether the identifiers of an object claim its values.
     """
     pending: list[Iterator[Leaf | None]] = [iter([root])]
     count = 0
@@ -106,7 +109,9 @@ def leaves_of(
                 raise MessageRefused(f"a path of keys has more than {PATH_CHARACTERS_MAX} characters")
             if isinstance(part.value, _NESTED):
                 pending.append(
-                    _members_of(part, part.value) if isinstance(part.value, tuple) else items_of(part)
+                    _members_of(part, part.value, finds_devices=finds_devices)
+                    if isinstance(part.value, tuple)
+                    else items_of(part)
                 )
                 break
             yield part
@@ -114,7 +119,7 @@ def leaves_of(
             pending.pop()
 
 
-def _members_of(parent: Leaf, members: Members) -> Iterator[Leaf]:
+def _members_of(parent: Leaf, members: Members, *, finds_devices: bool) -> Iterator[Leaf]:
     prefix = f"{parent.path}." if parent.path else ""
     sensor, is_optional, length, time_ns = (
         parent.sensor,
@@ -122,7 +127,7 @@ def _members_of(parent: Leaf, members: Members) -> Iterator[Leaf]:
         parent.list_length,
         parent.time_ns,
     )
-    claim = parent.claim if is_optional else _claim_within(parent.claim, members)
+    claim = _claim_within(parent.claim, members) if finds_devices and not is_optional else parent.claim
     for key, inner in with_quality(members):
         leaf = Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns, claim)
         if parent.is_tag:

@@ -27,6 +27,7 @@ from appliance.mqtt.messages.devices import (
     is_domoticz,
     is_gateway,
     mesh_node,
+    possible_senders,
     relayed_device,
     sender_of,
     shelly_events,
@@ -71,7 +72,7 @@ from appliance.mqtt.messages.text_rules import (
     names_something,
     why_unfit,
 )
-from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log
+from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log, is_own_topic
 from appliance.names.from_tags import metric_name, sensor_name
 from appliance.state.descriptions.claims import NO_CLAIM
 from appliance.state.settings.topic_keys import TopicKeys
@@ -168,6 +169,10 @@ class MessageReader:
         """
         self._keys = keys
         self._finds_claims = labels is not None and keys is None
+        self._may_be_shared = keys is None and not is_own_topic(topic)
+        """Whether several devices may send on the topic, and nothing but their identifiers tells them apart."""
+
+        self._finds_devices = self._finds_claims and self._may_be_shared
         self._topic = topic
         self._payload = payload
         self._now_ns = now_ns
@@ -307,7 +312,7 @@ class MessageReader:
         content = dict(members)
         time_ns, time_keys, self._unusable_times, ahead_ns = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
-        if self._finds_claims:
+        if self._finds_devices:
             self._tags_claim = claim_by_tags(content)
         if is_domoticz(self._topic, content):
             if content.get("command", "udevice") != "udevice":
@@ -329,6 +334,8 @@ class MessageReader:
             )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(leaves, time_ns)
+        if self._may_be_shared and not self.found.claims:
+            self.found.identifiers += possible_senders(content)
         self.found.ahead_ns = ahead_ns
         self._check_count()
 
@@ -383,7 +390,7 @@ class MessageReader:
         dated_paths: set[str] = set()
         further_rows: list[Leaf] = []
         root = Leaf(sensor, path, path, content, claim=self._tags_claim)
-        for leaf in leaves_of(root, partial(self._items_of, root)):
+        for leaf in leaves_of(root, partial(self._items_of, root), finds_devices=self._finds_devices):
             if leaf is None:
                 yield
                 continue
@@ -393,7 +400,7 @@ class MessageReader:
             if self._omits_secret(leaf.path, leaf.value, is_single=leaf is root or leaf.path == VALUE):
                 continue
             leaf.is_ordinary = is_ordinary_key(leaf.key)
-            if not leaf.is_ordinary and not self._keys:
+            if not leaf.is_ordinary and self._may_be_shared:
                 self._note_sender(leaf)
             number = leaf_number(leaf)
             if number is None:
@@ -466,7 +473,9 @@ class MessageReader:
 
     def _is_claiming(self, leaf: Leaf) -> bool:
         """Return whether a leaf is an identifier that keeps the other values of its object apart."""
-        return self._finds_claims and not leaf.is_optional and bool(claiming_identifier(leaf.key, leaf.value))
+        return (
+            self._finds_devices and not leaf.is_optional and bool(claiming_identifier(leaf.key, leaf.value))
+        )
 
     def _note_idle_identifiers(self) -> None:
         """Record the identifiers whose own objects have no number, such as `meta.deviceId` beside `data`."""

@@ -43,6 +43,9 @@ _CONVENTIONS: Final = tuple(
 )  # fmt: skip
 """Topics that hold no readings. The group is the level that says so. The first match counts."""
 
+_OWN_TOPIC: Final = re.compile(
+    r"(?:\A|/)(?:shellies/[^/]+/info\Z|(?:zigbee2mqtt[^/]*|owntracks|espresense/devices|BTtoMQTT|ebusd)/)"
+)
 _LOG_LEVELS: Final = frozenset(("debug", "log", "logging"))
 _REPLY: Final = re.compile(r"(?:\A|/)stat/(?:[^/]+/)?(?:RESULT|STATUS\d*|UPGRADE)\Z")
 
@@ -50,6 +53,11 @@ _REPLY: Final = re.compile(r"(?:\A|/)stat/(?:[^/]+/)?(?:RESULT|STATUS\d*|UPGRADE
 def is_reply(topic: str) -> bool:
     """Return whether a topic carries Tasmota's replies to commands, many of which hold only text."""
     return _REPLY.search(topic) is not None
+
+
+def is_own_topic(topic: str) -> bool:
+    """Return whether a topic is that of one device, whose `serial` is a counter, `sensor` a setting or `mac` drawn."""
+    return _OWN_TOPIC.search(topic) is not None
 
 
 def is_log(topic: str) -> bool:

@@ -7,11 +7,20 @@ from itertools import islice
 from typing import Final
 
 from appliance.devices.changes.alarms import watched_by_rule
-from appliance.devices.changes.shown import Progress, ShownChange, shown_change, shown_changes
+from appliance.devices.changes.shown import (
+    Progress,
+    ShownChange,
+    has_changing_identifier,
+    shown_change,
+    shown_changes,
+)
 from appliance.devices.changes.steps import corrections_in
+from appliance.names.topic_filters import filter_levels
+from appliance.names.twins import without_device
 from appliance.replication.status import Problem
 from appliance.state import StateMachine
 from appliance.state.descriptions.device_changes import is_hint
+from appliance.state.settings.topic_keys import keys_for
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MIN
 from appliance.times.text import format_time
 from appliance.tsdb.encoding.series_keys import Names
@@ -30,6 +39,7 @@ OUTLASTING_NS: Final = 3_600 * SECOND_NS
 
 def device_problems(state: StateMachine) -> Iterator[Problem]:
     yield from map(_of_change, islice(shown_changes(state, with_done=False), NAMED_MAX))
+    yield from islice(_changing_identifiers(state), NAMED_MAX)
     yield from islice(outdated_alarms(state), NAMED_MAX)
     yield from islice(_still_sending(state), NAMED_MAX)
 
@@ -68,6 +78,27 @@ def _of_change(change: ShownChange) -> Problem:
         "unit_changed",
         f"{change.text}, so the earlier readings of {name} are shown wrongly: {remedy}, or {dismiss}",
     )
+
+
+def _changing_identifiers(state: StateMachine) -> Iterator[Problem]:
+    """Yield a problem for each topic without declared keys whose identifier is new each time."""
+    topics: dict[str, None] = {}
+    for record in state.descriptions.changes.by_id.values():
+        if has_changing_identifier(state, record):
+            sensor, metric = without_device(record.series[0].sensor), record.series[0].metric
+            topics[state.descriptions.feeds.topics.get((sensor, metric)) or sensor] = None
+    for topic in topics:
+        if keys_for(state.settings.topic_keys.values(), topic) is None:
+            command = shell_command(
+                "raftberry mqtt keys set", "/".join(filter_levels(topic)), options=["--yes"]
+            )
+            yield Problem(
+                "identifier_changes",
+                f"{topic} gets new series with each new identifier, and none has returned. Is this one device? "
+                f"Then `{command}` keeps its values together. For several devices, give --name and their key "
+                "in place of --yes",
+                subject=topic,
+            )
 
 
 def outdated_alarms(state: StateMachine) -> Iterator[Problem]:

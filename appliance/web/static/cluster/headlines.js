@@ -83,6 +83,7 @@ const HEADLINES = {
   origin_left_out: "InfluxQL does not find a series by all its tags.",
   origins_full: "The space for tags is running out.",
   device_renamed: "A device has a new name.",
+  identifier_changes: "An MQTT topic keeps getting new series.",
   unit_changed: "A device has a new unit.",
   device_change_unfinished: "A change of a device is unfinished.",
   replaced_device_sends: "A device that was replaced still sends.",
