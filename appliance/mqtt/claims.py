@@ -60,15 +60,25 @@ class Claims:
                 yield
         return placed
 
-    def store_planned(self, rows: list[Row]) -> None:
-        """Start to commit the planned claims on the series that occur in `rows`, and discard the others."""
+    def store_planned(self, rows: list[Row]) -> dict[Series, Claim]:
+        """Start to commit the planned claims on the series in `rows`, and return them. Discard the others."""
         if not (self._planned or self._new_twins):
-            return
-        self._store.store((series, self._planned[series]) for series, _, _ in rows if series in self._planned)
+            return {}
+        stored = {series: self._planned[series] for series, _, _ in rows if series in self._planned}
+        self._store.store(stored.items())
         for series, time_ns, value in rows:
             if isinstance(value, float) and (original := self._new_twins.pop(series, None)):
                 self._on_twin(original, series[0], time_ns)
         self._planned, self._new_twins = {}, {}
+        return stored
+
+    def give_up(self, series: Series, claim: Claim) -> Series:
+        """Withdraw a device's claim on a series, and return the twin that the device gets in its place."""
+        self._store.withdraw(series)
+        return self._twin(series, claim)
+
+    def _twin(self, series: Series, claim: Claim) -> Series:
+        return self._stored_name((device_twin(series[0], claim.device), series[1]))
 
     def _place(self, spelled: Series, claim: Claim) -> Series:
         series = self._stored_name(spelled)
@@ -76,7 +86,7 @@ class Claims:
         wanted = Claim(held.device or claim.device, held.item or claim.item)
         has_space = wanted == held or self._store.fits(series, wanted, limits.CLAIMS_BYTES_MAX)
         if claim.device not in ("", held.device):
-            twin = self._stored_name((device_twin(series[0], claim.device), series[1]))
+            twin = self._twin(series, claim)
             if self._exists(twin):
                 return twin
             # Without a record, only the name of a new series can say whose it is.

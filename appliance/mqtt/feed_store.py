@@ -82,6 +82,11 @@ class _RecordStore(ABC, Generic[Record]):
         if self._unstored:
             self._start()
 
+    def withdraw(self, series: Series) -> None:
+        """Forget the pending record of a series. An attempt that is under way may still commit it."""
+        self._unstored.pop(series, None)
+        self._queued_bytes -= self._queued_sizes.pop(series, 0)
+
     def is_pending(self, series: Series) -> bool:
         return series in self._unstored
 
@@ -111,7 +116,7 @@ class _RecordStore(ABC, Generic[Record]):
             self._committing_bytes = self._stored_bytes() + part_bytes
             await self._write(part)
             for series, record in part.items():
-                if self._unstored[series] == record:
+                if self._unstored.get(series) == record:
                     del self._unstored[series]
         self._committing_bytes = 0
 
@@ -127,8 +132,8 @@ class _RecordStore(ABC, Generic[Record]):
             await maybe_yield()
 
     async def _write(self, part: dict[Series, Record]) -> None:
-        operation = Operation(set_feeds=self._change_of(part))
-        while True:
+        while part := {series: record for series, record in part.items() if series in self._unstored}:
+            operation = Operation(set_feeds=self._change_of(part))
             try:
                 await self._node.write(operation, deadline_ns=time.monotonic_ns() + STORE_NS)
             except InvalidArgument as error:

@@ -80,6 +80,7 @@ class Period:
             wake=self._wake_committer,
             counts=commit_counts,
             left_out=left_out,
+            named_without_majority=self.converter.named_without_majority,
         )
         self.broker = Broker(
             core.cluster_clock,
