@@ -33,6 +33,7 @@ from appliance.mqtt.messages.devices import (
     shelly_events,
 )
 from appliance.mqtt.messages.item_labels import TAGS, KnownLabels
+from appliance.mqtt.messages.item_names import claim_by_tags
 from appliance.mqtt.messages.key_words import is_identifier
 from appliance.mqtt.messages.large_messages import (
     SMALL_VALUES_MAX,
@@ -51,7 +52,7 @@ from appliance.mqtt.messages.leaves import (
     leaves_of,
     switch_of,
 )
-from appliance.mqtt.messages.list_items import ListItems, claim_by_tags
+from appliance.mqtt.messages.list_items import ListItems
 from appliance.mqtt.messages.parsed import (
     EXAMPLES_MAX,
     MessageRefused,
