@@ -17,11 +17,13 @@ from appliance import features, limits
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.feed_store import ClaimStore
 from appliance.mqtt.messages.item_labels import KnownLabels
-from appliance.mqtt.messages.parsed import Value
+from appliance.mqtt.messages.parsed import ParsedMessage, Value
+from appliance.names.from_tags import sensor_name
 from appliance.names.spelling import kept_name
 from appliance.names.twins import device_twin
 from appliance.node.runtime import Node
 from appliance.state.descriptions.claims import NO_CLAIM, Claim
+from appliance.state.descriptions.naming_keys import KEYS_METRIC, claim_with
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 
 _LARGEST_CLAIM_BYTES: Final = limits.FEED_OVERHEAD_BYTES + 4 * limits.NAME_BYTES_MAX
@@ -71,6 +73,14 @@ class Claims:
                 self._on_twin(original, series[0], time_ns)
         self._planned, self._new_twins = {}, {}
         return stored
+
+    def note_keys(self, topic: str, found: ParsedMessage) -> None:
+        """Start to commit the keys that have told the things of a message apart, if they are new at its topic."""
+        name = sensor_name(topic), KEYS_METRIC
+        held = self._store.get(name)
+        wanted = claim_with(held, found.device_keys, found.item_keys)
+        if wanted != held and self.labels and self._store.fits(name, wanted, limits.CLAIMS_BYTES_MAX):
+            self._store.store([(name, wanted)])
 
     def give_up(self, series: Series, claim: Claim) -> Series:
         """Withdraw a device's claim on a series, and return the twin that the device gets in its place."""

@@ -10,10 +10,11 @@ from appliance.api.calls import Context, Service, answer_by_ns, read_barrier
 from appliance.api.delete_preview import find_only_copies, spelled_deletes, whole_series_to_delete
 from appliance.api.services.cluster import peers_wait_s
 from appliance.api.services.ignored_series import deletable, key_slices
-from appliance.api.services.mqtt import valid_filters
+from appliance.api.services.mqtt import valid_filters, valid_keys
 from appliance.api.services.mqtt_ignore import rule_of
 from appliance.api.slices import result_batches
 from appliance.api.warnings.databases import database_warnings
+from appliance.api.warnings.declarations import declaration_warnings
 from appliance.api.warnings.forecasts import only_copy_warnings
 from appliance.api.warnings.series import delete_warnings
 from appliance.api.warnings.topics import stopped_topic_warnings
@@ -56,6 +57,9 @@ class WarningService(Service):
                     found += [warning async for warning in self._of_retained(request.delete_retained)]
                 if request.HasField("change_topics"):
                     found += await self._of_topics(request.change_topics)
+                if request.HasField("set_topic_keys"):
+                    wanted = valid_keys("set_topic_keys", request.set_topic_keys)
+                    found += await declaration_warnings(self._node, wanted)
                 if request.HasField("set_database"):
                     found += [
                         warning async for warning in database_warnings(self._node, request.set_database)

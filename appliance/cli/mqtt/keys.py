@@ -11,6 +11,8 @@ from appliance.cli.common import note, output_option
 from appliance.cli.connecting import pass_connection
 from appliance.cli.editing import edits
 from appliance.cli.output import Row, changed_field, emit, emit_one
+from appliance.cli.questions import confirm, is_at_terminal
+from appliance.cli.warnings import fetch_warnings, show_warnings
 from appliance.rpc.methods import DELETE_TOPIC_KEYS, LIST_TOPIC_KEYS, SET_TOPIC_KEYS
 from appliance.util.options import Options
 from raftberry.v1 import mqtt_pb2
@@ -52,6 +54,7 @@ def _read_keys(connection: Connection, typed: Mapping[str, Any]) -> mqtt_pb2.Top
     help="A key whose value is a part of the name; repeatable.",
 )
 @click.option("--time", metavar="KEY", help="The key that holds the time.  [default: the usual keys]")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before series are mixed, or alarms lose theirs.")
 @click.option("--dry-run", is_flag=True, help="Only show the result.")
 @pass_connection
 @output_option
@@ -62,13 +65,15 @@ def set_keys(
     topic_filter: str,
     names: tuple[str, ...],
     time: str | None,
+    yes: bool,
     dry_run: bool,
     output: str,
 ) -> None:
     """Declare the keys of the topics that match FILTER. That replaces all guesses there.
 
     If the declaration has no --name, no key names anything. An option that you do not give stays as it is. Series that
-    get another name begin anew, so move their alarms and panels. `mqtt preview` shows the names.
+    get another name begin again, so move their alarms and panels. `mqtt preview` shows the names. The command asks
+    first if devices or items would share a series, or if an alarm would lose its series.
 
     \b
     Examples:
@@ -76,9 +81,17 @@ def set_keys(
       sudo raftberry mqtt keys set 'logger/rows'
     """
     wanted = mqtt_pb2.TopicKeys(filter=topic_filter, names=dict.fromkeys(names), time=time)
+    may_rename = not stored.filter or stored.names != wanted.names
+    if may_rename:
+        warnings = fetch_warnings(connection, set_topic_keys=wanted)
+        show_warnings(warnings or ())
+        if warnings != [] and not (yes or dry_run):
+            if not is_at_terminal():
+                raise click.UsageError("Nothing was changed. To declare these keys all the same, give --yes.")
+            confirm("Declare these keys all the same?")
     response = connection.call(SET_TOPIC_KEYS, mqtt_pb2.SetTopicKeysRequest(keys=wanted, dry_run=dry_run))
     emit_one(_row(wanted) | changed_field(response), output)
-    if not stored.filter or stored.names != wanted.names:
+    if may_rename:
         note(_RENAMING_WARNING)
     if dry_run:
         note("nothing was changed")

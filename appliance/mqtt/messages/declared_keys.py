@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from appliance.limits import MQTT_KEY_CHARACTERS_MAX
 from appliance.mqtt.messages.devices import NAME_CHARACTERS_MAX, name_text
-from appliance.mqtt.messages.leaves import name_part, plain_key
+from appliance.mqtt.messages.leaves import name_part
 from appliance.mqtt.messages.lenient_json import Members
 from appliance.mqtt.messages.payload_times import OwnTime, own_time
 from appliance.names.from_tags import shortened
-from appliance.state.settings.topic_keys import TopicKeys
+from appliance.state.settings.topic_keys import TopicKeys, plain_key
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps
 from appliance.util.url_logins import without_url_logins
 

@@ -21,13 +21,13 @@ from appliance.mqtt.messages.leaves import (
     leaves_of,
     name_part,
     number_of,
-    plain_key,
     positions_of,
 )
 from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, Members
 from appliance.mqtt.messages.payload_times import ITEM_TIME_KEYS
 from appliance.mqtt.messages.text_rules import is_not_finite
 from appliance.names.from_tags import shortened
+from appliance.state.settings.topic_keys import plain_key
 from appliance.util.url_logins import without_url_logins
 
 LABELS_MAX: Final = 256
@@ -83,6 +83,8 @@ class Label(NamedTuple):
     is_condition: bool
     """Whether all its texts are at _CONDITION_KEYS."""
 
+    keys: tuple[str, ...]
+
 
 def label_of(members: Members, name_keys: Collection[str], *, is_row: bool) -> Label | None:
     """Return the label of an item, or None if it has none.
@@ -118,9 +120,9 @@ def label_of(members: Members, name_keys: Collection[str], *, is_row: bool) -> L
     if not text:
         return None
     is_condition = own_texts.keys() <= _CONDITION_KEYS
-    return Label(
-        shortened(text, NAME_CHARACTERS_MAX), _without(members, parts), id_part, is_only_texts, is_condition
-    )
+    keys = (*(parts.keys() - {TAGS}), *(plain_key(key) for key, _ in tags or ()))
+    name = shortened(text, NAME_CHARACTERS_MAX)
+    return Label(name, _without(members, parts), id_part, is_only_texts, is_condition, keys)
 
 
 def tags_of(content: dict[str, object]) -> list[tuple[str, str]] | None:

@@ -19,6 +19,7 @@ from appliance.mqtt.messages.item_labels import (
     DATA_TYPE,
     KIND_KEYS,
     QUALITY_CODE_KEYS,
+    TAGS,
     UNIT_KEYS,
     Label,
     label_of,
@@ -32,15 +33,11 @@ from appliance.mqtt.messages.leaves import (
     leaves_of,
     name_part,
     number_of,
-    plain_key,
     quality_of,
 )
 from appliance.mqtt.messages.lenient_json import Members
 from appliance.mqtt.messages.payload_times import ITEM_TIME_KEYS, TIME_KEYS, own_time
-from appliance.names.from_tags import shortened
-from appliance.names.twins import DEVICE_BYTES_MAX
-from appliance.state.descriptions.claims import NO_CLAIM, Claim
-from appliance.state.settings.topic_keys import TopicKeys
+from appliance.state.settings.topic_keys import TopicKeys, plain_key
 from appliance.times.time_slice import Steps
 
 PATHS_MAX: Final = 32
@@ -98,6 +95,7 @@ class Item(Struct, gc=False):
     position: Leaf
     members: Members = ()
     name: str = ""
+    name_keys: tuple[str, ...] = ()
     is_unique: bool = False
     """Whether the name is that of one thing. Several probes may share a mere kind, such as `temperature`."""
 
@@ -133,6 +131,7 @@ def declared_item(position: Leaf, members: Members, keys: TopicKeys, now_ns: int
         position,
         members,
         ".".join(parts),
+        tuple(plain_key(key.rpartition(".")[2]) for key in keys.names if parts),
         is_unique=bool(parts),
         time_ns=time.time_ns,
         is_ahead=time.ahead_ns is not None,
@@ -156,6 +155,7 @@ def guessed_item(position: Leaf, members: Members, now_ns: int, *, wants_label: 
             position,
             tuple(member for member in members if plain_key(member[0]) not in used),
             ".".join(starmap(name_part, parts.items())),
+            tuple(parts),
             is_unique=not parts.keys() <= {*KIND_KEYS},
             time_ns=time_ns,
             is_ahead=time.ahead_ns is not None,
@@ -189,18 +189,17 @@ def _source_time_ns(value: object, now_ns: int) -> int | None:
     return own_time(content, now_ns, ("sourcetimestamp",)).time_ns
 
 
-def claim_by_tags(content: dict[str, object]) -> Claim:
-    """Return the claim of a message that is one item with tags, as Telegraf sends its metrics without batches.
+def identifying_tags(content: dict[str, object]) -> dict[str, str]:
+    """Return the texts that identify a message which is one item with tags, as Telegraf sends without batches.
 
     Its name counts too, because `mem` and `swap` have equal tags and fields.
     """
     tags = tags_of(content)
     if tags is None:
-        return NO_CLAIM
-    names = (content.get(key) for key in (*_NAME_KEYS, *_QUANTITY_KEYS))
-    parts = [name_text(name) for name in names if number_of(name) is None]
-    parts += [text for _, text in sorted(tags)]
-    return Claim(shortened(",".join(filter(None, parts)), DEVICE_BYTES_MAX))
+        return {}
+    names = ((key, content.get(key)) for key in (*_NAME_KEYS, *_QUANTITY_KEYS))
+    texts = {key: text for key, name in names if number_of(name) is None and (text := name_text(name))}
+    return texts | {f"{TAGS}.{key}": text for key, text in sorted(tags)}
 
 
 def _is_bare_value(content: dict[str, object]) -> bool:

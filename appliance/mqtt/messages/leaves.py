@@ -17,6 +17,7 @@ from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.names.from_tags import METRIC_BYTES_MAX, metric_name, shortened, switch_value
 from appliance.names.twins import DEVICE_BYTES_MAX
 from appliance.state.descriptions.claims import NO_CLAIM, Claim
+from appliance.state.settings.topic_keys import plain_key
 from appliance.times.time_slice import ITEMS_PER_STEP
 
 PATH_CHARACTERS_MAX: Final = 4_096
@@ -147,10 +148,6 @@ def _claim_within(outer: Claim, members: Members) -> Claim:
 def name_part(key: str, text: str) -> str:
     """Return a value as a part of a name. Digits alone would look like a position, so they keep their key."""
     return f"{key}={text}" if text.isdigit() else text
-
-
-def plain_key(key: str) -> str:
-    return key.lower().replace("_", "")
 
 
 def quality_of(members: Members) -> tuple[str, bool] | None:

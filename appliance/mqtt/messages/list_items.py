@@ -18,6 +18,7 @@ from appliance.ingest.readings import Series
 from appliance.mqtt.messages import senml
 from appliance.mqtt.messages.item_labels import (
     LABELS_MAX,
+    UNIT_KEYS,
     KnownLabels,
 )
 from appliance.mqtt.messages.item_names import Item, declared_item, first_leaves, guessed_item, tell_all_apart
@@ -25,7 +26,6 @@ from appliance.mqtt.messages.large_messages import ROUND_TIMES_MIN, is_round_tim
 from appliance.mqtt.messages.leaves import (
     VALUE_KEYS,
     Leaf,
-    plain_key,
     positions_of,
     with_quality,
 )
@@ -35,7 +35,7 @@ from appliance.mqtt.messages.text_rules import why_unfit
 from appliance.names.from_tags import metric_name
 from appliance.names.twins import device_twin
 from appliance.state.descriptions.claims import Claim
-from appliance.state.settings.topic_keys import TopicKeys
+from appliance.state.settings.topic_keys import TopicKeys, plain_key
 from appliance.times.time_slice import Steps
 
 NAME_METRIC: Final = "$name"
@@ -74,6 +74,9 @@ class ListItems:
         """The labelled paths of the items that have taken free series in this message."""
 
         self.has_excess_labels = False
+        self.name_keys: set[str] = set()
+        """The keys that have told items apart."""
+
         self.position_names: list[Value] = []
         """The values to store for NAME_METRIC."""
 
@@ -114,6 +117,7 @@ class ListItems:
         places = []
         last_labelled: list[Leaf] = []
         for item in items:
+            self.name_keys.update(item.name_keys)
             places.append(self._placed(item, base or parent, is_alone=len(items) == 1))
             last_labelled = places[-1] if item.labelled else last_labelled
             yield None
@@ -137,7 +141,11 @@ class ListItems:
         for item in items:
             other, is_needed = item.as_tag, is_one_time
             if item.name and item.unit:
-                other, is_needed = replace(item, name=f"{item.name}.{item.unit}"), len(units[item.name]) > 1
+                unit_keys = (key for key in (plain_key(key) for key, _ in item.members) if key in UNIT_KEYS)
+                other = replace(
+                    item, name=f"{item.name}.{item.unit}", name_keys=(*item.name_keys, *unit_keys)
+                )
+                is_needed = len(units[item.name]) > 1
             if other and (is_needed or self._has_series(_at_name(other, base))):
                 told.append(other)
             else:
@@ -162,9 +170,13 @@ class ListItems:
         for item in items:
             if (label := item.label) and (item.name or not is_forecast):
                 name = ".".join(filter(None, (item.name, label.text)))
-                item.labelled = replace(item, name=name, members=label.members, is_unique=True)
+                item.labelled = replace(
+                    item, name=name, name_keys=label.keys, members=label.members, is_unique=True
+                )
                 if label.id_part:
-                    with_id = replace(item.labelled, name=f"{name}.{label.id_part}")
+                    with_id = replace(
+                        item.labelled, name=f"{name}.{label.id_part}", name_keys=(*label.keys, "id")
+                    )
                     is_shared = len(ids[item.name, label.text, item.time_ns]) > 1
                     if is_shared or self._has_series(_at_name(with_id, base)):
                         item.labelled = with_id
@@ -202,6 +214,7 @@ class ListItems:
             # It may have got a name too, while it stood at another index.
             return _claimed(place, path)
         if self._has_series(leaves):
+            self.name_keys.update(item.labelled.name_keys)
             return _claimed(leaves, path)
         is_beside_name = bool(item.name) and item.label.is_only_texts and not item.namesake_count
         if is_beside_name and item.has_full_name and (item.time_ns is None or item.label.is_condition):
@@ -215,6 +228,7 @@ class ListItems:
                 # The label may be a state that has changed, so the alarms of the place must go on seeing the values.
                 leaves = _in_twin(place, item.labelled.name.removeprefix(f"{item.name}."))
         if self._has_series(leaves) or self._reserve_label(base.sensor, path, self._labels):
+            self.name_keys.update(item.labelled.name_keys)
             return _claimed(leaves, path)
         self.has_excess_labels = True
         if item.time_ns is not None and not item.name:

@@ -68,6 +68,10 @@ class ParsedMessage(Struct):
     """Paths and values that may name the sender, and keep nothing apart."""
 
     claims: dict[Series, Claim] = field(default_factory=dict)
+    device_keys: set[str] = field(default_factory=set)
+    item_keys: set[str] = field(default_factory=set)
+    """The keys whose values tell its devices and its items apart."""
+
     has_excess_labels: bool = False
     """Whether an item was stored without its label, because the topic has too many."""
 

@@ -33,7 +33,7 @@ from appliance.mqtt.messages.devices import (
     shelly_events,
 )
 from appliance.mqtt.messages.item_labels import TAGS, KnownLabels
-from appliance.mqtt.messages.item_names import claim_by_tags
+from appliance.mqtt.messages.item_names import identifying_tags
 from appliance.mqtt.messages.key_words import is_identifier
 from appliance.mqtt.messages.large_messages import (
     SMALL_VALUES_MAX,
@@ -74,8 +74,9 @@ from appliance.mqtt.messages.text_rules import (
     why_unfit,
 )
 from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log, is_own_topic
-from appliance.names.from_tags import metric_name, sensor_name
-from appliance.state.descriptions.claims import NO_CLAIM
+from appliance.names.from_tags import metric_name, sensor_name, shortened
+from appliance.names.twins import DEVICE_BYTES_MAX
+from appliance.state.descriptions.claims import NO_CLAIM, Claim
 from appliance.state.settings.topic_keys import TopicKeys
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps, finish
 
@@ -206,6 +207,7 @@ class MessageReader:
         try:
             yield from self._read()
             self.found.has_excess_labels = self.items.has_excess_labels
+            self.found.item_keys = self.items.name_keys
         except MessageRefused as error:
             if not self._other_content:
                 raise
@@ -314,7 +316,11 @@ class MessageReader:
         time_ns, time_keys, self._unusable_times, ahead_ns = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
         if self._finds_devices:
-            self._tags_claim = claim_by_tags(content)
+            tags = identifying_tags(content)
+            self._tags_claim = (
+                Claim(shortened(",".join(tags.values()), DEVICE_BYTES_MAX)) if tags else NO_CLAIM
+            )
+            self.found.device_keys.update(tags)
         if is_domoticz(self._topic, content):
             if content.get("command", "udevice") != "udevice":
                 self._other_content = self._other_content or COMMAND
@@ -331,7 +337,8 @@ class MessageReader:
         if device is not None and (device.is_certain or not (yield from self._any_exists(leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
             self.found = ParsedMessage(
-                naming=NameSource.TOPIC if is_gateway(self._topic) else NameSource.DEVICE
+                naming=NameSource.TOPIC if is_gateway(self._topic) else NameSource.DEVICE,
+                device_keys={*device.keys, *self.found.device_keys},
             )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(leaves, time_ns)
@@ -354,6 +361,7 @@ class MessageReader:
                     yield from self._take((yield from self._numbers(own, "", values)), time_ns)
                     self._check_count()
                     self.found.identifiers.clear()
+                    self.found.device_keys.add("address")
                     self._has_relayed = True
                     events[index] = None
 
@@ -478,11 +486,13 @@ class MessageReader:
             self._finds_devices and not leaf.is_optional and bool(claiming_identifier(leaf.key, leaf.value))
         )
 
-    def _note_idle_identifiers(self) -> None:
-        """Record the identifiers whose own objects have no number, such as `meta.deviceId` beside `data`."""
+    def _note_identifiers(self) -> None:
+        """Record the keys that keep values apart, and the identifiers that do not, as `meta.deviceId` beside `data`."""
         devices = {claim.device for claim in self.found.claims.values()}
         for leaf in self._claiming:
-            if not any(device.startswith(leaf.claim.device) for device in devices):
+            if any(device.startswith(leaf.claim.device) for device in devices):
+                self.found.device_keys.add(leaf.key)
+            else:
                 self.found.identifiers.append((leaf.path, claiming_identifier(leaf.key, leaf.value)))
 
     def _note_text(self, leaf: Leaf) -> None:
@@ -525,7 +535,7 @@ class MessageReader:
             if count % ITEMS_PER_STEP == 0:
                 yield
         if self._claiming:
-            self._note_idle_identifiers()
+            self._note_identifiers()
         texts: dict[_Place, Value] = {}
         paths: set[str] = set()
         forecast = yield from forecast_texts(self._texts + self._optional_texts, leaves)

@@ -6,7 +6,8 @@ from typing import Final
 
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.mqtt.messages.key_words import is_secret_key
-from appliance.mqtt.messages.leaves import VALUE_KEYS, plain_key, switch_of
+from appliance.mqtt.messages.leaves import VALUE_KEYS, switch_of
+from appliance.state.settings.topic_keys import plain_key
 from appliance.util.url_logins import has_url_login
 
 _STATE: Final = "state"

@@ -46,6 +46,11 @@ class TopicKeys(Struct, frozen=True):
         return settings_pb2.MqttTopicKeys(filter=self.filter, names=self.names, time=self.time)
 
 
+def plain_key(key: str) -> str:
+    """Return the spelling in which keys are compared."""
+    return key.lower().replace("_", "")
+
+
 def keys_for(declarations: Iterable[TopicKeys], topic: str) -> TopicKeys | None:
     """Return the declaration of a topic. Of several, the one wins that is narrower at the first level that differs."""
     matching = (keys for keys in declarations if matches(keys.filter, topic))
