@@ -90,7 +90,7 @@ async def test_a_user_goes_on_with_its_own_series(
     for _ in range(3):
         house.move()
         assert await house.send((topic, content), user=user)
-    assert house.write_count("set_feeds") <= 1 + is_old
+    assert sum(bool(each.set_feeds.feeds) for each in house.node.operations) <= 1 + is_old
     assert not house.converter.protected.describe()
 
 
