@@ -132,7 +132,6 @@ def make_web_server(
     queries = Queries(node, query_caller, HEADERS, wall_ns=node.cluster_clock.wall_ns)
     request_counts = process_info.ingest.tallies.requests
     influx_routes = make_routes(writing, request_counts, queries.respond)
-    watches = HttpWatches(node)
     app = Starlette(
         routes=[
             *influx_routes,
@@ -147,7 +146,7 @@ def make_web_server(
             Route("/api/v1/backup", get_backup),
             Route("/api/v1/support-bundle", SupportBundles().post, methods=["POST"]),
             _route("/api/v1/readings", ViewRoute(get_readings)),
-            _route("/api/v1/watch", ViewRoute(watches.get, has_budget=False)),
+            _route("/api/v1/watch", ViewRoute(HttpWatches(node).get, has_budget=False)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
         ],
@@ -201,7 +200,6 @@ def make_web_server(
         is_any_family=True,
         public_url=public_url,
         arrivals=node.arrivals,
-        end_streams=watches.close,
     )
 
 

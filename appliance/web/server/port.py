@@ -71,7 +71,6 @@ class WebServer:
         option: str = "web.address",
         connections_max: int = 0,
         arrivals: Arrivals | None = None,
-        end_streams: Callable[[], None] = lambda: None,
     ) -> None:
         """Take the settings of the port.
 
@@ -79,7 +78,7 @@ class WebServer:
         With `is_tls_optional`, it answers plain HTTP too. With `is_any_family`, a wildcard means IPv4 and IPv6.
         `option` is the configuration option that holds the address.
         `connections_max` of 0 means CONNECTIONS_MAX. `posts` answers plain requests in place of `app`.
-        `arrivals` records the clients whose encryption fails. `end_streams` is called when the port closes.
+        `arrivals` records the clients whose encryption fails.
         """
         self.app = app
         self._address = address
@@ -88,7 +87,6 @@ class WebServer:
         self._is_any_family = is_any_family
         self._public_url = public_url
         self._option = option
-        self._end_streams = end_streams
         self._arrivals = arrivals or Arrivals()
         self._name = option.partition(".")[0]
         self._connections_max = connections_max or CONNECTIONS_MAX
@@ -161,7 +159,6 @@ class WebServer:
             return
         self._acceptor.close()
         self._acceptor = None
-        self._end_streams()
         for task in self._beginning:
             task.cancel()
         await asyncio.gather(*self._beginning, return_exceptions=True)

@@ -26,7 +26,6 @@ from appliance.errors import (
     HistoryGone,
     IndexNotReached,
     InvalidArgument,
-    NoLeader,
     Overloaded,
     RaftberryError,
     Unauthenticated,
@@ -110,11 +109,6 @@ class HttpWatches:
             self._service.search_of(stream.asked.sensor, stream.asked.metric)
         return Response(headers=STREAM_HEADERS) if request.method == "HEAD" else stream
 
-    def close(self) -> None:
-        """End all streams, so that their pages go to another node, and the port need not wait for them."""
-        for stream in self._open:
-            stream.stop()
-
     async def _lines(self, stream: _Stream) -> AsyncGenerator[bytes, None]:
         """Yield the body of a stream. Raises the error that refuses or ends it."""
         if len(self._open) >= HTTP_WATCHES_MAX:
@@ -169,13 +163,12 @@ class HttpWatches:
 
     async def _new(self, stream: _Stream) -> AsyncGenerator[bytes, None]:
         """Yield the events of new readings, and comments in between, until the watch raises its error."""
-        call = stream.call = _Call()
+        call = _Call()
         with calling_as(stream.caller):
             watch = asyncio.create_task(self._service.Watch(stream.asked, cast(Context, call)))
         watch.add_done_callback(lambda _: call.has_news.set())
         try:
             while not watch.done():
-                stream.check()
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_S):
                         await call.has_news.wait()
@@ -212,32 +205,23 @@ class _Stream(StreamedResponse):
         sessions: Sessions = request.app.state.sessions
         self.caller = sessions.caller(request)
         self.asked = _watch_request(request)
-        self.call = _Call()
         self.latest_bytes = 0
         """The size of the latest values that this stream holds for its reader."""
 
         self._has_login_ended = sessions.follow_login(request)
         self._lines = lines
-        self._is_stopped = False
 
-    def check(self) -> None:
-        """Raise an error if the caller may read no more, or the node stops."""
+    def _check_access(self) -> None:
         self.caller.check_valid()
         if self._has_login_ended():
             raise Unauthenticated("the login has ended")
-        if self._is_stopped:
-            raise NoLeader("this node stops; watch on another node")
-
-    def stop(self) -> None:
-        self._is_stopped = True
-        self.call.has_news.set()
 
     async def stream_response(self, send: Send) -> None:
         has_begun = False
         try:
             async with aclosing(self._lines(self)) as body:
                 async for lines in body:
-                    self.check()
+                    self._check_access()
                     if not has_begun:
                         has_begun = True
                         await send(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
 import socket
@@ -242,10 +243,10 @@ async def test_a_node_without_a_majority_ends_its_streams_and_begins_none(node, 
                 assert (await http.get("/api/v1/watch", headers=headers)).status_code == 503
 
 
-async def test_a_port_that_closes_ends_its_streams(http) -> None:
+async def test_a_node_that_stops_ends_its_streams(node, http) -> None:
     async with watching(http) as events:
-        await http.server.stop()
-        assert "this node stops" in await events.end()
+        node.core.retire()
+        assert "this node is stopping" in await events.end()
 
 
 async def test_one_stream_too_many_is_refused_while_writes_go_on(node, http) -> None:
@@ -256,13 +257,16 @@ async def test_one_stream_too_many_is_refused_while_writes_go_on(node, http) -> 
         assert (await http.get("/readyz")).status_code == 200
         assert values([await events.event() for events in streams]) == [5] * HTTP_WATCHES_MAX
         await streams[0].answer.aclose()
-        await until(lambda: len(watches_of(http)._open) < HTTP_WATCHES_MAX)
-        async with watching(http) as events:
-            assert values(await events.until_id()) == [5]
+        assert values(await latest_once_admitted(http)) == [5]
 
 
-def watches_of(http):
-    return http.server._end_streams.__self__
+async def latest_once_admitted(http):
+    """Ask until the node has noticed that another stream has ended, and return the latest values."""
+    async with asyncio.timeout(60):
+        while True:
+            async with http.stream("GET", "/api/v1/watch") as answer:
+                if answer.status_code != 429:
+                    return await Events(answer).until_id()
 
 
 @asynccontextmanager
@@ -297,6 +301,4 @@ async def test_unread_latest_values_are_bounded_and_hold_no_capacity(node, http,
         await until(lambda: connection.flow.write_paused)
         assert node._list_capacity.taken_count == 0
         assert (await http.get("/api/v1/watch")).status_code == 429
-    await until(lambda: not watches_of(http)._open)
-    async with watching(http) as events:
-        assert len(await events.until_id()) == 5_000
+    assert len(await latest_once_admitted(http)) == 5_000
