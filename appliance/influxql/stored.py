@@ -50,6 +50,7 @@ BATCH_VALUES: Final = 1_000_000
 _GROUP_BYTES: Final = 200
 _GROUP_TAG_BYTES: Final = 72
 """With _GROUP_BYTES, the estimated memory of a group's key."""
+_TOTALS: Final = frozenset({"count", "sum"})
 _IN_EVERY_ROLL_UP: Final = frozenset({"count", "sum", "min", "max", "min_time", "max_time"})
 _STATISTICS_OF_TEXT: Final = ("count", "first", "last")
 
@@ -175,15 +176,18 @@ class StoredInput:
         """
         assert wanted.field is not None
         uses_roll_ups = uses_roll_ups and self._workspace.scan.roll_ups is not None
-        if uses_roll_ups:
+        # A mean needs both totals, and moves a cut window as a whole.
+        takes_shares = uses_roll_ups and len(names) == 1 and names[0] in _TOTALS
+        if takes_shares:
+            all_names = _TOTALS.intersection(all_names)
+        elif uses_roll_ups:
             # Deviations, first and last values are each read by themselves, because fewer windows may have them.
             together = (
                 _IN_EVERY_ROLL_UP if _IN_EVERY_ROLL_UP.issuperset(names) else {*names, f"{names[0]}_time"}
             )
             all_names = together.intersection(all_names)
-        if (
-            key := (wanted.field, wanted.span, wanted.groups, frozenset(all_names), uses_roll_ups)
-        ) != self._statistics_key:
+        key = wanted.field, wanted.span, wanted.groups, frozenset(all_names), uses_roll_ups, takes_shares
+        if key != self._statistics_key:
             self.drop_statistics()
             self._statistics_key = key
         parts = []
@@ -191,7 +195,13 @@ class StoredInput:
             is_text = value_type is ValueType.TEXT
             if value_type not in self._statistics:
                 self._statistics[value_type] = self._read_statistics(
-                    wanted, windows, indexes, all_names, is_text=is_text, uses_roll_ups=uses_roll_ups
+                    wanted,
+                    windows,
+                    indexes,
+                    all_names,
+                    is_text=is_text,
+                    uses_roll_ups=uses_roll_ups,
+                    takes_shares=takes_shares,
                 )
             columns = cast(dict[str, Numbers], self._statistics[value_type].columns)
             times = columns.get(f"{names[0]}_time", self._statistics[value_type].windows)
@@ -224,6 +234,7 @@ class StoredInput:
         *,
         is_text: bool,
         uses_roll_ups: bool,
+        takes_shares: bool,
     ) -> Statistics:
         if is_text:
             names = [name for name in names if name.startswith(_STATISTICS_OF_TEXT)]
@@ -242,6 +253,7 @@ class StoredInput:
             grid=windows.grid(),
             is_levelled=wanted.field.is_levelled,
             uses_roll_ups=uses_roll_ups,
+            takes_shares=takes_shares,
             shared_groups=set(np.flatnonzero(group_sizes > 1).tolist()),
             admit=self._charge_roll_ups,
             on_lost=lambda group, lost: self.lost_to_statistics.append((group, lost)),

@@ -43,7 +43,7 @@ ROLL_UPS = {"": 0, "1h": HOUR, "30m": 30 * MINUTE}
 KEEP = 64 * HOUR
 """Policies drop in steps of a 64th of this, and so in whole windows."""
 
-STEPS = {"": 0, "20m": 20 * MINUTE, "1h": HOUR, "1d": DAY}
+STEPS = {"": 0, "5m": 5 * MINUTE, "15m": 15 * MINUTE, "20m": 20 * MINUTE, "1h": HOUR, "1d": DAY}
 OF_VALUES = {
     "min": np.min,
     "max": np.max,
@@ -60,6 +60,8 @@ METRICS = dict.fromkeys(OF_VALUES, "temperature") | {
     "integral": "power",
     "time_mean": "power",
 }
+
+TOTALS = ("sum", "count")
 
 REFUSED = "refused"
 
@@ -85,7 +87,11 @@ class Question(NamedTuple):
         day = datetime.fromtimestamp(self.start, zone).replace(hour=0, minute=0, second=0)
         count = (self.end - self.start) // DAY + 4
         edges = [int((day + timedelta(days=number)).timestamp()) for number in range(count)]
-        if self.step != "1d":
+        if self.step == "1mo":
+            months = (day.month - 1 + number for number in range(count // 28 + 3))
+            firsts = (datetime(day.year + n // 12, n % 12 + 1, 1, tzinfo=zone) for n in months)
+            edges = [int(first.timestamp()) for first in firsts]
+        elif self.step != "1d":
             edges = list(range(edges[0], edges[-1], STEPS[self.step]))
         return edges[np.searchsorted(edges, self.start, "right") - 1 : np.searchsorted(edges, self.end) + 1]
 
@@ -185,7 +191,9 @@ class House:
     def expected(self, question):
         """Return the value of each window that has one, by its start."""
         times, values = self.readings[question.metric]
-        if question.aggregate in OF_VALUES and self.width and not self.is_finer(question):
+        if question.aggregate in TOTALS and self.width and not self.is_finer(question):
+            times, values = self._spread(times, values)
+        elif question.aggregate in OF_VALUES and self.width and not self.is_finer(question):
             # A window of a roll-up counts on the side of its middle.
             times = np.where(self.is_dropped(times), times - times % self.width + self.width // 2, times)
         found = {}
@@ -201,6 +209,16 @@ class House:
                 is_mean = question.aggregate == "time_mean"
                 found[label] = held.mean() if is_mean else held.sum() * INTERVAL / HOUR
         return found
+
+    def _spread(self, times, values):
+        """Replace the dropped readings of each window by as many evenly spaced ones with their mean."""
+        windows = times - times % self.width
+        spread_times, means = times.astype(float), values.copy()
+        for begin in set(windows[self.is_dropped(times)].tolist()):
+            count = (is_own := windows == begin).sum()
+            spread_times[is_own] = begin + (np.arange(count) + 0.5) * self.width / count
+            means[is_own] = values[is_own].mean()
+        return spread_times, means
 
     def may_lack(self, question, label):
         """Return whether a window may stay empty, or a total be refused, because the roll-ups cannot give it."""
@@ -470,3 +488,49 @@ def test_every_interface_hides_what_a_range_hides(zone):
         house = House(machine, rng, zone, "1h")
         check_watch(house, hidden=house.hide_above(29))
         check_interfaces(house, rng, OF_VALUES)
+
+
+class SteadyHouse(House):
+    """A node with a series that writes the same value at a fixed interval, of which only the last third is kept."""
+
+    def __init__(self, machine, zone, roll_up, interval, day_count, value):
+        self.machine, self.zone, self.width = machine, zone, 0
+        self.now = seconds_of("2026-05-10T12:00Z")
+        machine.clock.wall_ns = self.now * NANO
+        machine.start()
+        self.begin = self.now - day_count * DAY
+        times = np.arange(self.begin, self.now, interval)
+        self.readings = {"temperature": (times, np.full(len(times), value))}
+        column = {"int_value" if isinstance(value, int) else "value": [value] * len(times)}
+        reading = {"sensor": "house", "metric": "temperature", "time_unix_nano": (times * NANO).tolist()}
+        list(clients.call(LOCAL_SOCKET, WRITE, WRITE.request(readings=[reading | column])))
+        given(f"policy set house --keep {day_count // 3}d --rollup {roll_up} --timezone {zone} --yes")
+        for _ in range(2):
+            machine.pass_time(11 * MINUTE * NANO, 11 * MINUTE * NANO)
+        oldest = run_line("raftberry query house temperature --limit 1 -o json").out
+        assert seconds_of(json.loads(oldest)[0]["time"]) > self.begin + day_count * DAY // 2
+
+    def is_finer(self, _question):
+        return False
+
+
+@pytest.mark.parametrize(
+    ("roll_up", "step", "interval", "day_count", "value"),
+    [
+        ("10m", "15m", MINUTE, 3, 1.0),
+        ("10m", "5m", MINUTE, 3, 7),
+        ("1w", "1mo", HOUR, 130, 3),
+        ("fixed:1d", "1d", HOUR, 50, 0.25),
+    ],
+)
+def test_each_sum_and_count_of_a_steady_series_is_that_of_its_dropped_readings(
+    roll_up, step, interval, day_count, value
+):
+    # Only InfluxQL has steps that are narrower than the roll-up.
+    of_influxql = [by_influxql, by_influxql_with_harmless_condition]
+    interfaces = of_influxql + ([] if step == "5m" else [by_command, by_sdk, by_grpc, by_http])
+    with machine_in_memory() as machine:
+        house = SteadyHouse(machine, "Europe/Rome", roll_up, interval, day_count, value)
+        start = house.begin + day_count // 10 * DAY + 7 * interval
+        for aggregate, interface in product(TOTALS, interfaces):
+            assert check(house, Question(aggregate, start, house.now, step, house.zone, 0), interface)

@@ -72,12 +72,13 @@ def about_dropped(plan: Plan, scan: Scan, *, has_losses: bool) -> Iterator[str]:
         elif caveat.is_moved_edge:
             yield (
                 f"the edges are estimated: readings {span} were dropped, and a window of their roll-up that the query "
-                "cuts counts on the side of its middle"
+                "cuts counts on the side of its middle, or for sum and count with its share"
             )
         else:
             yield (
                 f"the result is estimated: readings {span} were dropped, and their roll-ups lack some that came "
-                "late, or have windows that GROUP BY time cuts; such a window counts where its middle lies"
+                "late, or have windows that the query cuts; such a window counts where its middle lies, or for sum "
+                "and count with its share"
             )
     # Several functions share the time of the range.
     if scan.roll_ups.has_estimated_times and len(plan.calls) <= 1:

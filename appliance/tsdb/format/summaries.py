@@ -139,7 +139,7 @@ class Summaries(NamedTuple):
     def lengths_ns(self) -> Lengths:
         return (self.end - self.begin).view(np.uint64)
 
-    def part(self, selection: slice | Mask) -> Summaries:
+    def part(self, selection: slice | Mask | Integers) -> Summaries:
         return Summaries._make(column[selection] for column in self)
 
     def meeting(self, first: int, last: int) -> slice:

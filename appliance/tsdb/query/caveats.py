@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from copy import copy
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -58,7 +59,7 @@ class Doubts(NamedTuple):
 
 UNBOUNDED: Final = Doubts(math.inf)
 MOVED_EDGE: Final = Doubts(0.0)
-"""Those of an ESTIMATED window that counts on the side of its middle (rolled/reading.py). It is always a detail."""
+"""Those of an ESTIMATED window that an edge of the query cuts (rolled/cuts.py). It is always a detail."""
 
 
 class Caveat(NamedTuple):
@@ -85,7 +86,7 @@ class Caveat(NamedTuple):
     def text(self) -> str:
         """The sentence that explains the caveat to the user."""
         if self.is_moved_edge:
-            return "Only roll-ups are left, so each edge that cuts one of their windows has moved to its nearer end."
+            return "Only roll-ups are left, so this is an estimate where an edge cuts one of their windows."
         if self.is_rolled and self.reason is Reason.RESTART:
             return "The meter restarted, fell or jumped. Its roll-ups do not tell which."
         number, unit = (
@@ -117,6 +118,13 @@ class Caveats:
         self._end = min(last + 1, TIME_MAX)
         self._count_max = count_max
         self._by_reason: dict[Reason, list[Caveat]] = {}
+        self._only: Reason | None = None
+
+    def only(self, reason: Reason) -> Caveats:
+        """Return a collector that adds to this one, and ignores spans with other reasons."""
+        narrowed = copy(self)
+        narrowed._only = reason
+        return narrowed
 
     def __iter__(self) -> Iterator[Caveat]:
         return (one for reason in sorted(self._by_reason) for one in self._by_reason[reason])
@@ -134,7 +142,7 @@ class Caveats:
     def add(self, reason: Reason, starts: Times, ends: Times, doubts: Doubts = UNBOUNDED) -> None:
         """Record the ascending spans [start, end), clipped to the collector's range. Spans that touch count as one."""
         starts, ends = np.maximum(starts, self._first), np.minimum(ends, self._end)
-        if not (is_within := starts < ends).any():
+        if self._only not in (None, reason) or not (is_within := starts < ends).any():
             return
         starts, ends = starts[is_within], ends[is_within]
         is_apart = starts[1:] > ends[:-1]

@@ -37,9 +37,10 @@ from appliance.tsdb.query.history import History
 from appliance.tsdb.query.iterator import backwards, mean_distance, read_descending, rechunk
 from appliance.tsdb.query.new_meters import Levelling
 from appliance.tsdb.query.plain_means import PlainMeans, held_by_counts, oldest_weight_ns
+from appliance.tsdb.query.rolled.cuts import CutWindows
 from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.parts import Part, Sources
-from appliance.tsdb.query.rolled.reading import CutWindows, RolledRead
+from appliance.tsdb.query.rolled.reading import RolledRead
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
 from appliance.tsdb.query.silences import cuts_windows, held_in_history, held_through
 from appliance.tsdb.query.spec import (
@@ -69,7 +70,7 @@ REVERSED_WINDOWS_MAX: Final = 65_536
 """The most windows that a descending query reverses at once."""
 
 _TOTALS: Final = (Aggregation.SUM, Aggregation.COUNT)
-"""No chart draws these. They take no estimate, because an imported roll-up may have no counts."""
+"""These take their share of a cut window, but no chart's estimate, because an imported roll-up may have no counts."""
 
 _ENDS: Final = (Aggregation.FIRST, Aggregation.LAST)
 
@@ -216,8 +217,9 @@ class SeriesQuery:
     def _rolled_streams(self) -> list[Results]:
         """Return the results that go on with whole windows of roll-ups.
 
-        Deviations get a pass of their own, because fewer windows may have them. What the other pass lacks, they lack
-        too, so only the first pass reports. None does if the query has lost all dropped readings anyway.
+        Totals get a pass of their own, and so do deviations, because fewer windows may have them. What a later pass
+        lacks or estimates, these do too, so only the first pass reports, or each of the two its own part. None does if
+        the query has lost all dropped readings anyway.
         First and last values get a pass each, whose losses `_lost_to_readings` has found. Where a chart's window has
         no last value, that of a meter is its maximum, and for other series the mean stands in.
         """
@@ -226,18 +228,22 @@ class SeriesQuery:
         ends = [(kind,) for kind in self._from_windows if kind in _ENDS]
         exact = [kind for kind in self._from_windows if kind not in _ENDS]
         deviations = tuple(kind for kind in exact if STDDEV_FIGURE in ROLLED_STATISTICS[kind])
-        totals = tuple(kind for kind in exact if kind in _TOTALS and self.spec.as_chart)
+        totals = tuple(kind for kind in exact if kind in _TOTALS)
         others = tuple(kind for kind in exact if kind not in (*deviations, *totals))
         groups = [group for group in (totals, deviations, others, *ends) if group]
 
+        def caveats_of(group: Group, report: Report) -> Caveats | None:
+            if totals and deviations and not self.spec.as_chart and group in (totals, deviations):
+                return report.caveats.only(Reason.ESTIMATED if group is totals else Reason.DROPPED)
+            return report.caveats if group is groups[0] else None
+
         def read(group: Group, first: int, last: int, report: Report) -> Results:
-            reports = group is groups[0] and self._all_go_on
-            caveats = report.caveats if reports else Caveats(first, last, 0)
+            caveats = (caveats_of(group, report) if self._all_go_on else None) or Caveats(first, last, 0)
             lost = Lost(self.grid)
             if group not in ends:
                 statistics = {name for kind in group for name in ROLLED_STATISTICS[kind]}
                 source = self._exact if group is totals else rolled
-                pieces = source.between(first, last, statistics, caveats, lost)
+                pieces = source.between(first, last, statistics, caveats, lost, takes_shares=group is totals)
             elif group[0] in self.spec.from_readings:
                 pieces = self._exact.between(first, last, {group[0].name.lower()}, caveats)
             elif self._kind.meter or not rolled.has_parts:

@@ -252,6 +252,7 @@ class Scan:
         grid: WindowGrid | None = None,
         is_levelled: bool = False,
         uses_roll_ups: bool = False,
+        takes_shares: bool = False,
         admit: Callable[[Selection], None] = lambda _: None,
         on_lost: Callable[[int, Lost], None] = lambda *_: None,
         only: Callable[[Positions], Condition] | None = None,
@@ -262,6 +263,7 @@ class Scan:
         groups: a number for each series of `among`; without them, each series is the group of its position. Without a
         grid or its steps, the range is one window, whose start is given as 0. is_levelled: without the steps to new
         meters (see `Levelling`). uses_roll_ups: with the windows of `roll_ups` in place of dropped readings.
+        takes_shares: only sums and counts are wanted, which take their share of a cut window, unlike those of a mean.
         admit: is told which roll-ups will be read, and may refuse that by an exception. on_lost: is told what
         the statistics of a group lack although it has roll-ups. only: returns which readings of some series count,
         if not all do. With roll-ups, first and last values each need a call of their own. shared_groups:
@@ -304,6 +306,7 @@ class Scan:
                         lost,
                         as_floats=dtype == np.float64,
                         condition=condition,
+                        takes_shares=takes_shares,
                     )
                     _add_summarized(table, position, pieces)
                     is_read[position] = True

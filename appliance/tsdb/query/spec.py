@@ -120,7 +120,7 @@ class QuerySpec(Struct, frozen=True):
     holds through a silence or a NaN. The node sets `kinds` for these.
 
     With `uses_roll_ups`, those of ROLLED_STATISTICS go on with the windows of roll-ups where a policy has dropped the
-    readings, and so do FIRST and LAST if the roll-ups have them. rolled/reading.py has the rule for cut windows.
+    readings, and so do FIRST and LAST if the roll-ups have them. rolled/cuts.py has the rules for cut windows.
     A window that needs readings which only roll-ups still hold has no result, and a single total is refused.
 
     With `caveats_max`, the aggregates of some series are followed by an empty chunk with the `report` of each that

@@ -507,6 +507,49 @@ async def test_the_days_of_another_zone_add_up_where_the_kept_readings_begin(nod
     assert sum(total(node, Aggregation.SUM, calendar=calendar)[0]) == pytest.approx(sum(range(97)))
 
 
+@pytest.mark.parametrize("kind", [int, float])
+@pytest.mark.parametrize("seed", range(3))
+async def test_the_shares_of_cut_windows_add_up_to_the_exact_total(
+    node, monkeypatch, seed: int, kind
+) -> None:
+    rng = random.Random(seed)
+    monkeypatch.setattr(reading, "WINDOWS_AT_ONCE", rng.choice([7, 1_000]))
+    readings = {time: kind(rng.gauss(5, 20)) for time in rng.sample(range(BEGIN, END, SECOND_NS), 700)}
+    await node.store("a", "m", readings)
+    await roll_up(node, "a")
+    await drop(node, "a", "m", rng.randrange(BEGIN + DAY_NS, END))
+    await drop(node, "a", "m@10m*", rng.randrange(BEGIN, BEGIN + DAY_NS))
+    step_ns, exact = 77 * MINUTE_NS, [sum(readings.values()), len(readings)]
+    for descending in (False, True):
+        found = [
+            total(node, aggregation, step_ns=step_ns, descending=descending)[0]
+            for aggregation in (Aggregation.SUM, Aggregation.COUNT)
+        ]
+        assert list(map(sum, found)) == pytest.approx(exact, rel=1e-12)
+        assert all(isinstance(count, int) and count > 0 for count in found[1])
+    for step in ("77m", "7m", "1ms"):
+        where = f"time >= {BEGIN} AND time < {END} GROUP BY time({step}) fill(none)"
+        cells, warnings = await select(node, f"SELECT sum(value), count(value) FROM m WHERE {where}")
+        assert [sum(cells[1::3]), sum(cells[2::3])] == pytest.approx(exact, rel=1e-12), step
+        assert any("the result is estimated" in warning for warning in warnings)
+
+
+@pytest.mark.parametrize("other", [Aggregation.MEAN, Aggregation.STDDEV])
+async def test_shares_are_called_estimates_and_change_no_other_aggregate(node, other: Aggregation) -> None:
+    await store_hours(node)
+    await roll_up(node, "a", replace(POLICY, roll_ups=POLICY.roll_ups[1:]))
+    await drop(node, "a", "m", BEGIN + DAY_NS)
+    options = {"step_ns": 90 * MINUTE_NS, "start": BEGIN, "end": BEGIN + 3 * HOUR_NS}
+    spec = replace(ALL, aggregations=(other, Aggregation.COUNT), **options)
+    *chunks, reported = node.state.prepare_query(spec, node.core.store.snapshot()).run()
+    found = {chunk.aggregation: chunk.values.tolist() for chunk in chunks}
+    assert found == {Aggregation.COUNT: [3, 3], other: total(node, other, **options)[0]}
+    assert [(one.reason, one.is_detail) for one in reported.report.caveats] == [(Reason.ESTIMATED, False)]
+    where = f"time >= {BEGIN} AND time < {BEGIN + 3 * HOUR_NS} GROUP BY time(90m)"
+    cells, _ = await select(node, f"SELECT mean(value), count(value), sum(value) FROM m WHERE {where}")
+    assert cells[1:4] + cells[5:] == [95.5, 3, 284.5, 92.5, 3, 276.5]
+
+
 @pytest.mark.parametrize(
     ("condition", "counts"),
     [

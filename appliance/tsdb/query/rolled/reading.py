@@ -1,11 +1,7 @@
 """Reads a series for aggregates, with the windows of its roll-ups as summaries of the readings that are gone.
 
 Invariant: no reading counts twice. A window replaces all that the finer sources have in it, and only if it counts more
-readings than they do. Any thread, one at a time.
-
-This module has the rule for *cut* windows, which do not lie wholly in one window of the query. In a step that is at
-least as wide as the roll-up, a cut window counts on the side of its middle. So it does in a single total, if that moves
-the edges of the range by DETAIL_SHARE of it at most. `CutWindows` decides the other cases.
+readings than they do. Any thread, one at a time. cuts.py has the rules for the windows that a query cuts.
 """
 
 from __future__ import annotations
@@ -13,7 +9,6 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
-from enum import Enum, auto
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -32,6 +27,7 @@ from appliance.tsdb.query.corrected import common_type
 from appliance.tsdb.query.history import History
 from appliance.tsdb.query.iterator import rechunk
 from appliance.tsdb.query.pieces import changes
+from appliance.tsdb.query.rolled.cuts import CutWindows, are_cut, middles, shares, times_in_chart
 from appliance.tsdb.query.rolled.lost import INSTANTS, Lost
 from appliance.tsdb.query.rolled.parts import Part, Sources
 from appliance.tsdb.query.series_reader import SeriesReader
@@ -39,7 +35,7 @@ from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.summaries.conditions import Condition, Extremes
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead
 from appliance.tsdb.query.summaries.stand_ins import in_one_window, weighted
-from appliance.tsdb.query.windows import Numbering, WindowGrid
+from appliance.tsdb.query.windows import WindowGrid
 from appliance.util.cached_property import cached_property
 
 WINDOWS_AT_ONCE: Final = 16_384
@@ -47,19 +43,6 @@ WINDOWS_AT_ONCE: Final = 16_384
 
 _EXTREMES: Final[dict[str, np.ufunc]] = {"min": np.minimum, "max": np.maximum}
 _OF_ONE_READING: Final = (*END_FIGURES, *_EXTREMES)
-
-
-class CutWindows(Enum):
-    """What becomes of a cut window in a finer step, or in a total whose edges it would move too far."""
-
-    MISSING = auto()
-    """It is lost to the query's windows that it touches, so that every number is exact."""
-
-    AT_MIDDLE = auto()
-    """It counts where its middle lies, if that is in the range, and no finer source has readings in it."""
-
-    AS_CHART = auto()
-    """It also counts beside finer sources, and in a range too short to hold its middle. See `History` too."""
 
 
 class _Request(Struct, frozen=True):
@@ -77,6 +60,13 @@ class _Request(Struct, frozen=True):
 
     lost: Lost | None = None
     condition: Condition | None = None
+    takes_shares: bool = False
+
+    @property
+    def is_for_ends(self) -> bool:
+        """Whether it asks for an exact first or last value."""
+        is_chart = self.cut_windows is CutWindows.AS_CHART
+        return not is_chart and any(name in self.statistics for name in END_FIGURES)
 
 
 class _Remains(NamedTuple):
@@ -87,6 +77,39 @@ class _Remains(NamedTuple):
     extremes: dict[str, Values]
     follows_others: Mask
     """Whether they have readings between the stored window before and this one."""
+
+
+class _Windows(NamedTuple):
+    """Some ascending windows [begin, end) of a roll-up, as a query meets them."""
+
+    begins: Times
+    ends: Times
+    counts: Integers
+    remains: _Remains
+    has_lost: Mask
+    """Whether the query needs readings that only the window still has."""
+
+    is_cut: Mask
+    is_chained: Mask
+    """Whether it reaches into the time of another series of the chain."""
+
+    @property
+    def times(self) -> Times:
+        """The start of each whole window, and the middle of each cut one."""
+        return np.where(self.is_cut, middles(self.begins, self.ends), self.begins)
+
+
+class _Placed(NamedTuple):
+    """What a rule for cut windows makes of each of some windows."""
+
+    times: Times
+    is_used: Mask
+    is_lost: Mask
+    is_moved: Mask
+    """Whether an edge of the query moves to an end of the window."""
+
+    is_split: Mask
+    """Whether it counts without the readings after its part."""
 
 
 class RolledRead:
@@ -141,6 +164,7 @@ class RolledRead:
         lost: Lost | None = None,
         *,
         condition: Condition | None = None,
+        takes_shares: bool = False,
     ) -> Iterator[Summarized]:
         """Return first <= time <= last in order of time, and add caveats for the windows that cannot be used.
 
@@ -149,11 +173,14 @@ class RolledRead:
         lost: gets the windows that are cut or lack a statistic, before anything later is yielded. For a first or last
         value they get no caveat, because only the caller finds out which of them matter.
         condition: which readings count. A window counts if all of its readings pass, and is lost unless all fail.
+        takes_shares: the caller needs only sums and counts, which take their share of a cut window.
         """
         is_last = "last" in statistics
         if is_last and condition is None:
             first = self.last_needs_from(first, last)
-        request = _Request(self._grid, statistics, caveats, self._cut_windows, True, is_last, lost, condition)
+        request = _Request(
+            self._grid, statistics, caveats, self._cut_windows, True, is_last, lost, condition, takes_shares
+        )
         return self._read(self._parts, first, last, request)
 
     def last_needs_from(self, first: int, last: int) -> int:
@@ -293,13 +320,26 @@ class RolledRead:
         since = part.roll_up.windows.begin_of(max(first, part.start))
         position = first
         for counted in rechunk(part.counts(since, min(last, part.end - 1)), WINDOWS_AT_ONCE):
-            for rows in self._usable_runs(part, finer, counted, range(first, last + 1), request):
+            for rows in self._usable_runs(part, finer, counted, Span(first, last), request):
                 yield from self._read(finer, position, rows.begin.item(0) - 1, request)
-                yield Summarized(Columns(rows.begin[:0], rows.first[:0]), rows)
+                for piece in self._divided(rows, Span(first, last), request):
+                    yield Summarized(Columns(rows.begin[:0], rows.first[:0]), piece)
                 position = rows.end.item(-1) + 1
                 self.used_from = min(self.used_from, rows.begin.item(0))
                 self.used_until = max(self.used_until, position)
         yield from self._read(finer, position, last, request)
+
+    def _divided(self, rows: Summaries, span: Span, request: _Request) -> Iterator[Summaries]:
+        """Yield the rows of a run, or their shares if the request takes those."""
+        if not request.takes_shares:
+            yield rows
+            return
+        if span.last == self._span.last == rows.end.item(-1) + 1 - MILLISECOND_NS:
+            # `are_cut` takes such a window for whole.
+            rows = rows._replace(end=np.minimum(rows.end, span.last))
+        for piece in shares(rows, request.grid, span, WINDOWS_AT_ONCE):
+            self._readings.check()
+            yield piece
 
     def _kept(self, first: int, last: int, request: _Request) -> Iterator[Summarized]:
         readings = self._readings
@@ -322,53 +362,35 @@ class RolledRead:
         return readings.checked(readings.evenly(read.between(first, last)))
 
     def _usable_runs(
-        self, part: Part, finer: Sequence[Part], counted: Columns, span: range, request: _Request
+        self, part: Part, finer: Sequence[Part], counted: Columns, span: Span, request: _Request
     ) -> Iterator[Summaries]:
         """Yield the windows that replace the finer sources, in runs within which those have nothing else."""
-        begins, counts = counted.times, counted.values
-        ends = part.window_ends(begins)
+        begins, ends = counted.times, part.window_ends(counted.times)
         remains = self._remains(part, finer, begins, ends, request)
         # A chart is an estimate anyway, and takes a window without a count for one reading.
         is_chart = request.cut_windows is CutWindows.AS_CHART
-        has_lost = remains.counts < counts
+        has_lost = remains.counts < counted.values
         if not is_chart:
             has_lost |= self._gone_without_count(part, finer, begins, ends, remains)
-        reaches_beyond = ends - 1 > span.stop - 1
-        if span.stop - 1 == self._span.last:
-            # Grafana's times have milliseconds, so it ends a whole month at 23:59:59.999.
-            reaches_beyond &= ends - MILLISECOND_NS != self._span.last
-        is_cut = _are_cut(begins, ends, request.grid) | (begins < span.start) | reaches_beyond
-        is_shared = (begins < part.link.start) | (ends - 1 > part.link.end - 1)
+        is_cut = are_cut(begins, ends, request.grid, span, ends_range=span.last == self._span.last)
         if request.yields_to_finer:
             has_lost &= is_cut | (remains.counts == 0) | (ends <= part.end)
         is_unsettled = np.zeros(len(begins), np.bool_)
         if request.condition:
             all_fail, is_unsettled = self._tested(part, begins, request.condition)
             has_lost &= ~all_fail
-        moves_edges = request.moves_edges and self._moves_edges_in(part)
-        is_moved = has_lost & is_cut & ~is_shared & moves_edges
-        times = np.where(is_cut, _middles(begins, ends), begins)
-        is_used = has_lost & ~is_shared
-        is_lost, is_split = np.zeros((2, len(begins)), np.bool_)
-        if is_chart:
-            is_cut |= is_shared
-            is_used = has_lost.copy()
-            times = np.where(is_cut, self._times_in_chart(part, begins, ends), begins)
-        if is_chart or moves_edges:
-            # Such a window stands only for its part. The readings after that count for themselves.
-            is_split = has_lost & is_cut & (ends - 1 > part.end - 1)
-            counts = np.where(is_split, counts - remains.counts, counts)
-            ends = np.where(is_split, min(part.end, TIME_MAX), ends)
-            times = times.clip(part.link.start, ends - 1)
-        elif request.cut_windows is CutWindows.AT_MIDDLE:
-            is_used &= ~(is_cut & (remains.counts > 0))
-        else:
-            is_lost = is_used & is_cut
-            is_used &= ~is_cut
+        is_chained = (begins < part.link.start) | (ends - 1 > part.link.end - 1)
+        windows = _Windows(begins, ends, counted.values, remains, has_lost, is_cut, is_chained)
+        placed = self._placed(part, windows, request)
+        times, is_split = placed.times, placed.is_split
+        counts = np.where(is_split, windows.counts - remains.counts, windows.counts)
+        ends = np.where(is_split, min(part.end, TIME_MAX), ends)
+        windows = windows._replace(ends=ends, counts=counts, is_cut=is_cut | (is_chained & is_chart))
+
         is_inside = (times >= self._span.first) & (times <= self._span.last)
-        is_used &= is_inside
-        is_for_ends = not is_chart and any(name in request.statistics for name in END_FIGURES)
-        is_shown = is_used | is_lost | (has_lost & is_for_ends & ~(is_moved & ~is_inside))
+        is_used = placed.is_used & (is_inside | request.takes_shares)
+        is_for_ends = request.is_for_ends
+        is_shown = is_used | placed.is_lost | (has_lost & is_for_ends & ~(placed.is_moved & ~is_inside))
         columns, is_known, lacking = self._statistics(
             part, begins, request.statistics, is_shown, is_chart=is_chart
         )
@@ -381,23 +403,13 @@ class RolledRead:
         is_shown &= np.logical_or.reduce([is_known, *lacking.values()])
         is_lost = is_shown & np.logical_or.reduce([~is_used, is_unsettled, *lacking.values()])
         is_used &= is_known & ~is_lost
-        # Readings came after the drop, and nothing tells whether the window's mean or ends have them.
-        has_late = (
-            (remains.counts > 0)
-            & (ends <= part.end)
-            & ~is_split
-            & ("mean" in request.statistics or is_for_ends)
-        )
-        for other in finer:
-            has_late &= (ends <= other.start) | (begins >= other.end)
-        is_moved &= is_used | ~is_inside
-        within = max(span.start, part.start), min(span.stop, part.end) - 1
-        for reason, marked, doubts in (
-            (Reason.DROPPED, has_lost & ~is_used & ~is_moved & ~(is_lost & is_for_ends), UNBOUNDED),
-            (Reason.ESTIMATED, is_moved & ~has_late, MOVED_EDGE),
-            (Reason.ESTIMATED, is_used & ((is_cut & ~is_moved) | has_late), UNBOUNDED),
-        ):
-            request.caveats.add_within(reason, begins[marked], ends[marked], *within, doubts)
+        if request.takes_shares:
+            # The edge moves past a window that cannot give its share, if its middle lies outside the range.
+            is_lost &= is_inside | ~placed.is_moved
+        is_moved = placed.is_moved & (is_used | ~is_inside)
+        within = Span(max(span.first, part.start), min(span.last, part.end - 1))
+        outcome = _Placed(times, is_used, is_lost, is_moved, is_split)
+        _add_caveats(part, finer, windows, outcome, within, request)
         if request.lost is not None and is_lost.any():
             lacking = {name: lacks & is_lost for name, lacks in lacking.items() if (lacks & is_lost).any()}
             extremes = {
@@ -407,11 +419,12 @@ class RolledRead:
             needed_from = [
                 self._stored_from(part, name, ends[lacks].item(-1)) for name, lacks in lacking.items()
             ]
-            if len(unfit_ends := ends[is_lost & (is_unsettled | is_shared)]):
+            if len(unfit_ends := ends[is_lost & (is_unsettled | is_chained)]):
                 needed_from.append(min(unfit_ends.item(-1), self._end))
             request.lost.works_from = max([request.lost.works_from, *needed_from])
-        # A range may be read in several spans, and each window must count in only one.
-        is_used &= (times >= span.start) & (times <= span.stop - 1)
+        if not request.takes_shares:
+            # A range may be read in several spans, and each window must count in only one.
+            is_used &= (times >= span.first) & (times <= span.last)
         if not is_used.any():
             return
         for name, kept in remains.extremes.items():
@@ -422,6 +435,18 @@ class RolledRead:
         interrupts = remains.follows_others | ((remains.counts > 0) & ~is_used)
         edges = [*changes(interrupts.cumsum()[is_used]).tolist(), rows.row_count]
         yield from (rows.part(slice(begin, end)) for begin, end in pairwise(edges))
+
+    def _placed(self, part: Part, windows: _Windows, request: _Request) -> _Placed:
+        """Choose the rule for the cut windows of a part, and apply it."""
+        moves_edges = request.moves_edges and self._moves_edges_in(part)
+        if request.cut_windows is CutWindows.AS_CHART:
+            is_fine = 0 < self._step_ns <= usual_ns(part.roll_up.width)
+            return _as_in_chart(part, windows, self._span, self._grid if is_fine else None, moves_edges)
+        if moves_edges or (request.takes_shares and request.cut_windows is CutWindows.AT_MIDDLE):
+            return _with_moved_edges(part, windows)
+        if request.cut_windows is CutWindows.AT_MIDDLE:
+            return _at_middle_unless_kept(windows)
+        return _without_cut(windows)
 
     def _statistics(
         self, part: Part, begins: Times, names: Collection[str], is_wanted: Mask, *, is_chart: bool
@@ -481,7 +506,7 @@ class RolledRead:
         return is_gone & is_doubtful
 
     def _add_lost(
-        self, lost: Lost, begins: Times, ends: Times, within: tuple[int, int], extremes: dict[str, Values]
+        self, lost: Lost, begins: Times, ends: Times, within: Span, extremes: dict[str, Values]
     ) -> None:
         """Add the part of some windows that lies within a first and a last time."""
         least = extremes["min"].min().item() if "min" in extremes else -math.inf
@@ -496,17 +521,6 @@ class RolledRead:
         """Return the start of a part's next window with a statistic, or else the time from which readings are kept."""
         stored = part.exact(statistic)
         return int(stored.first_from(time, 1).times.min(initial=self._end)) if stored else self._end
-
-    def _times_in_chart(self, part: Part, begins: Times, ends: Times) -> Times:
-        """Return the middles of windows, moved into the range where its line would otherwise lack a point."""
-        first, last = self._span
-        middles = _middles(begins, ends)
-        nearest = middles.clip(first, last)
-        is_moved = (ends - begins) > min(last - first + 1, TIME_MAX)
-        if 0 < self._step_ns <= usual_ns(part.roll_up.width):
-            numbering = Numbering(self._grid, begins.item(0), ends.item(-1))
-            is_moved |= numbering.numbers(nearest) == numbering.numbers(middles)
-        return np.where(is_moved, nearest, middles)
 
     def _remains(
         self, part: Part, finer: Sequence[Part], begins: Times, ends: Times, request: _Request
@@ -564,12 +578,59 @@ class RolledRead:
         return Summaries._make(fields.get(name, zeros) for name in Summaries._fields)
 
 
-def _middles(begins: Times, ends: Times) -> Times:
-    return begins + (ends - begins) // 2
+def _without_cut(windows: _Windows) -> _Placed:
+    """Use only whole windows. The cut ones are lost."""
+    is_needed, none = windows.has_lost & ~windows.is_chained, np.zeros_like(windows.is_cut)
+    return _Placed(windows.times, is_needed & ~windows.is_cut, is_needed & windows.is_cut, none, none)
 
 
-def _are_cut(begins: Times, ends: Times, grid: WindowGrid) -> Mask:
-    """Return which of the ascending spans [begin, end) an edge of the grid's windows cuts."""
-    numbering = Numbering(grid, begins.item(0), ends.item(-1))
-    is_cut: Mask = numbering.numbers(begins) != numbering.numbers(ends - 1)
-    return is_cut
+def _at_middle_unless_kept(windows: _Windows) -> _Placed:
+    """Put each cut window at its middle, unless finer sources have readings in it."""
+    has_kept, none = windows.is_cut & (windows.remains.counts > 0), np.zeros_like(windows.is_cut)
+    return _Placed(windows.times, windows.has_lost & ~windows.is_chained & ~has_kept, none, none, none)
+
+
+def _with_moved_edges(part: Part, windows: _Windows) -> _Placed:
+    """Count each cut window on the side of its middle."""
+    is_used = windows.has_lost & ~windows.is_chained
+    return _within_part(part, windows, windows.times, is_used, is_used & windows.is_cut)
+
+
+def _as_in_chart(
+    part: Part, windows: _Windows, span: Span, points: WindowGrid | None, moves_edges: bool
+) -> _Placed:
+    """Use every window, also one that reaches into another series of the chain."""
+    is_moved = windows.has_lost & windows.is_cut & ~windows.is_chained & moves_edges
+    windows = windows._replace(is_cut=windows.is_cut | windows.is_chained)
+    begins = windows.begins
+    times = np.where(windows.is_cut, times_in_chart(begins, windows.ends, span, points), begins)
+    return _within_part(part, windows, times, windows.has_lost, is_moved)
+
+
+def _within_part(part: Part, windows: _Windows, times: Times, is_used: Mask, is_moved: Mask) -> _Placed:
+    """Let a cut window stand only for its part. The readings after that count for themselves."""
+    is_split = windows.has_lost & windows.is_cut & (windows.ends - 1 > part.end - 1)
+    lasts = np.where(is_split, min(part.end, TIME_MAX), windows.ends) - 1
+    return _Placed(times.clip(part.link.start, lasts), is_used, np.zeros_like(is_used), is_moved, is_split)
+
+
+def _add_caveats(
+    part: Part, finer: Sequence[Part], windows: _Windows, placed: _Placed, within: Span, request: _Request
+) -> None:
+    """Report the windows that are missing from a result, and those that make it an estimate."""
+    begins, ends = windows.begins, windows.ends
+    is_used, is_moved = placed.is_used, placed.is_moved
+    # Readings came after the drop, and nothing tells whether the window's mean or ends have them.
+    has_late = (windows.remains.counts > 0) & (ends <= part.end) & ~placed.is_split
+    has_late &= "mean" in request.statistics or request.is_for_ends
+    for other in finer:
+        has_late &= (ends <= other.start) | (begins >= other.end)
+    is_dropped = windows.has_lost & ~is_used & ~is_moved & ~(placed.is_lost & request.is_for_ends)
+    # No limit holds a share to a small part of its step, as one does in a single total.
+    edge_doubts = UNBOUNDED if request.takes_shares and request.grid.has_steps else MOVED_EDGE
+    for reason, marked, doubts in (
+        (Reason.DROPPED, is_dropped, UNBOUNDED),
+        (Reason.ESTIMATED, is_moved & ~has_late, edge_doubts),
+        (Reason.ESTIMATED, is_used & ((windows.is_cut & ~is_moved) | has_late), UNBOUNDED),
+    ):
+        request.caveats.add_within(reason, begins[marked], ends[marked], *within, doubts)

@@ -19,9 +19,10 @@ from appliance.tsdb.encoding.series_keys import Names, names_of
 from appliance.tsdb.query.caveats import Caveats
 from appliance.tsdb.query.chosen import ChosenSeries, Positions
 from appliance.tsdb.query.corrected_roll_ups import RollUpName
+from appliance.tsdb.query.rolled.cuts import CutWindows
 from appliance.tsdb.query.rolled.lost import Lost
 from appliance.tsdb.query.rolled.parts import SourceIndex, Sources
-from appliance.tsdb.query.rolled.reading import CutWindows, RolledRead
+from appliance.tsdb.query.rolled.reading import RolledRead
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.summaries.conditions import Condition
 from appliance.tsdb.query.summaries.reading import Summarized
@@ -151,6 +152,7 @@ class ScanRollUps:
         *,
         as_floats: bool,
         condition: Condition | None,
+        takes_shares: bool,
     ) -> Iterator[Summarized]:
         """Yield a span of a series for the statistics `wanted`, and record what they lack."""
         stored = {_STORED[name] for name in wanted if name in _STORED}
@@ -163,7 +165,9 @@ class ScanRollUps:
         )
         first = max(span.first, self.starts.get(position, TIME_MIN))
         caveats = Caveats(first, span.last, 1)
-        yield from rolled.between(first, span.last, stored, caveats, lost, condition=condition)
+        yield from rolled.between(
+            first, span.last, stored, caveats, lost, condition=condition, takes_shares=takes_shares
+        )
         if is_end:
             # Only the results show whether a first or last value lacks anything.
             self._note_lost(position, rolled, Span(first, span.last), lost)
