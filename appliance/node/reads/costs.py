@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from appliance.devices.quantities import factor_between
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
@@ -37,6 +37,9 @@ class MeterCosts(Struct):
 
     is_sold: bool = False
     """Whether the house sells this: the price at the end of the span, or else the first one, is negative."""
+
+    span_ms: tuple[float, float] | UnsetType = UNSET
+    """The span of a chart without bars, which is priced as one bar."""
 
 
 class _Price(NamedTuple):

@@ -264,6 +264,9 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     line_caveats: Sequence[ChartCaveat] = ()
     """The spans in which the windows are estimates, as where they cut those of a roll-up."""
 
+    edge_caveats: Sequence[ChartCaveat] | UnsetType = UNSET
+    """The windows of roll-ups that the ends of the span cut, if they matter to its figures."""
+
     span_min: float | None = None
     span_max: float | None = None
     span_last: float | None = None
@@ -309,7 +312,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     """A meter has them if the request says `per`, and a power if it also says `energy`."""
 
     costs: MeterCosts | UnsetType = UNSET
-    """Bars have them if the series has prices."""
+    """A meter with prices has them, and so has a power if the request says `energy`."""
 
     timeline: Timeline | UnsetType = UNSET
     """A state has one, and any name with text."""
@@ -367,7 +370,8 @@ async def get_chart(request: Request) -> ChartAnswer:
         _add_coverage(answer, asked, report)
         if asked.bars:
             await _add_last_reading(answer, node, asked)
-        answer.costs = await _costs(node, asked, answer.bars, counted_unit(description), kilowatts)
+        if kind.meter or (kilowatts and asked.wants_energy):
+            answer.costs = await _costs(answer, node, asked, counted_unit(description), kilowatts)
         if (is_state and exists) or node.state.find_series(*name, is_text=True):
             await _add_timeline(answer, node, asked)
     answer.left_out_count = (answer.mean or answer.values or []).count(None)
@@ -520,9 +524,9 @@ async def _add_energy_bars(
 
 
 async def _costs(
+    answer: ChartAnswer,
     node: AnyNode,
     asked: ChartRequest,
-    counted: MeterBars | UnsetType,
     unit: str | None,
     kilowatts: float | None,
 ) -> MeterCosts | UnsetType:
@@ -532,7 +536,7 @@ async def _costs(
         for link in corrections_of(node).links((asked.sensor, asked.metric))
         if link.series.names in prices
     ]
-    if not meters or unit is None or counted is UNSET:
+    if not meters or unit is None:
         return UNSET
 
     async def count(start_ms: float, end_ms: float) -> float:
@@ -542,7 +546,12 @@ async def _costs(
         return sum(filter(None, amounts)) * (kilowatts or 1)
 
     zone = asked.zone or find_zone("UTC")
-    return await costs_of(meters, unit, zone, counted.edges_ms, counted.counted, count)
+    if answer.bars is not UNSET:
+        return await costs_of(meters, unit, zone, answer.bars.edges_ms, answer.bars.counted, count)
+    span_ms = asked.start / MILLISECOND_NS, asked.end / MILLISECOND_NS
+    amount = answer.energy_kwh if kilowatts else answer.increase
+    costs = await costs_of(meters, unit, zone, span_ms, [None if amount is UNSET else amount], count)
+    return replace(costs, span_ms=span_ms)
 
 
 def _exact(answer: ChartAnswer) -> ExactNumbers | UnsetType:
@@ -613,11 +622,8 @@ async def _add_points(
     columns, report = await read_reported(node, windowed)
     # A line of roll-ups may come from a wider one than a total does, and draws a window at an edge in any case.
     _add_figures(answer, await read_columns(node, asked.query(*FIGURES)) if rolled else columns)
-    answer.line_caveats = [
-        ChartCaveat.of(caveat)
-        for caveat in report.caveats
-        if caveat.reason is Reason.ESTIMATED and not _is_at_edge(caveat, asked)
-    ]
+    estimates = [caveat for caveat in report.caveats if caveat.reason is Reason.ESTIMATED]
+    answer.line_caveats = [ChartCaveat.of(caveat) for caveat in estimates if not _is_at_edge(caveat, asked)]
     if weighted and answer.line_caveats:
         # The line moves cut windows to their middles. The figures of the span must not.
         columns |= await read_columns(node, replace(windowed, aggregations=(Aggregation.TIME_MEAN,)))
@@ -626,6 +632,7 @@ async def _add_points(
         means, held = await read_reported(node, replace(spec, aggregations=weighted))
         columns |= means
     points = _window_points(columns)
+    _settle_edges(answer, asked, grid, points, _at_cut_edges(estimates, asked, rolled))
     measured_ms, _ = columns[Aggregation.MIN]
     if len(points) > len(measured_ms) and step_ns < BUSY_NS and not rolled:
         is_missing = await dropouts(node, asked.readings, measured_ms, step_ns / MILLISECOND_NS)
@@ -666,6 +673,44 @@ def _add_figures(answer: ChartAnswer, columns: Columns) -> None:
 def _is_at_edge(caveat: Caveat, asked: ChartRequest) -> bool:
     """Return whether a caveat concerns only the roll-up's window that an end of the span cuts, as nearly all do."""
     return caveat.duration_ns < asked.step_min_ns and (caveat.start == asked.start or caveat.end == asked.end)
+
+
+def _at_cut_edges(caveats: list[Caveat], asked: ChartRequest, rolled: list[RolledSpan]) -> list[Caveat]:
+    """Return the caveats at those ends of the span that lie inside a window of a roll-up."""
+    edges = {
+        edge for edge in (asked.start, asked.end) for span in rolled if span.windows.begin_of(edge) < edge
+    }
+    return [caveat for caveat in caveats if not edges.isdisjoint((caveat.start, caveat.end))]
+
+
+def _settle_edges(
+    answer: ChartAnswer,
+    asked: ChartRequest,
+    grid: WindowGrid,
+    points: dict[float, Column],
+    cut: list[Caveat],
+) -> None:
+    """Mark the cut windows at the ends of the span that matter, and remove their points if the figures lack them.
+
+    A window that counts outside the span is drawn so that the line reaches the edge, but must not exceed the figures.
+    """
+    if not cut or answer.span_min is None or answer.span_max is None:
+        return
+    ends = (end for end in (asked.start, asked.end - 1) for one in cut if one.start <= end < one.end)
+    cut_ms = {grid.begin_of(end) / MILLISECOND_NS for end in ends}
+    others = [point for time_ms, point in points.items() if time_ms not in cut_ms]
+    least = min((low for low, *_ in others if low is not None), default=math.inf)
+    greatest = max((high for _, _, high, _ in others if high is not None), default=-math.inf)
+    matters = asked.step_min_ns > DETAIL_SHARE * (asked.end - asked.start)
+    for time_ms in cut_ms & points.keys():
+        low, _, high, _ = points[time_ms]
+        if low is None or high is None:
+            continue
+        matters |= low < least or high > greatest
+        if low < answer.span_min or high > answer.span_max:
+            del points[time_ms]
+    if matters:
+        answer.edge_caveats = [ChartCaveat.of(caveat) for caveat in cut]
 
 
 async def _add_rms(answer: ChartAnswer, node: AnyNode, asked: ChartRequest) -> None:

@@ -57,3 +57,23 @@ async def test_the_time_of_a_peak_is_the_window_of_its_roll_up(http, rolled, poi
     answer = await get(http, "chart", sensor=NAME[0], metric=NAME[1], timezone="Asia/Tokyo", **span)
     assert (answer["highest"]["time_ms"], answer["highest"]["is_exact"]) == (BEGIN + 3 * DAY, False)
     assert (answer["lowest"]["time_ms"], answer["lowest"]["is_exact"]) == (KEPT_FROM + 2 * HOUR, True)
+
+
+@pytest.mark.parametrize(
+    ("start_hour", "end_hour", "highest"),
+    [(3 * 24 + 16, 6 * 24, 5), (0, 3 * 24 + 8, 5), (3 * 24 + 8, 6 * 24, 29)],
+)
+async def test_the_band_of_a_span_that_cuts_a_window_agrees_with_its_marked_figures(
+    http, rolled, start_hour: int, end_hour: int, highest: int
+) -> None:
+    answer = await chart(http, "UTC", BEGIN + start_hour * HOUR, BEGIN + end_hour * HOUR)
+    assert (answer["span_max"], max(answer["max"])) == (highest, highest)
+    assert [caveat["reason"] for caveat in answer["edge_caveats"]] == ["estimated"]
+
+
+@pytest.mark.parametrize(("end_day", "is_marked"), [(2, False), (3, True)])
+async def test_a_long_span_marks_a_cut_window_only_if_it_holds_an_extreme(
+    http, rolled, end_day: int, is_marked: bool
+) -> None:
+    answer = await chart(http, "UTC", BEGIN - 99 * DAY, BEGIN + end_day * DAY + 16 * HOUR)
+    assert ("edge_caveats" in answer) == is_marked

@@ -2,7 +2,7 @@
 
 import * as format from "../format.js";
 import { cssColour, plainColour } from "../plot.js";
-import { billOf, billText, sumOf } from "./costs.js";
+import { billedOf, billOf, billText, sumOf } from "./costs.js";
 import { grouped, isSold, ofBars, quantityOf } from "./units.js";
 
 /**
@@ -145,17 +145,10 @@ export function barPanel(stacks, { per, now, earlier, isStacked }) {
       const place = edges.findLastIndex((edge) => edge <= time);
       if (place < 0 || place >= middles.length) return [];
       const when = barName(per, edges[place]) + (edges[place] <= now && now < edges[place + 1] ? ", so far" : "");
-      const cost = billText(
-        billOf(
-          drawn.map(({ answer }) => answer),
-          now,
-          place,
-        ),
-      );
-      const rows = [
-        ...stacks.flatMap((stack) => rowsOf(stack, place)),
-        ...(cost ? [{ title: "Cost", colour: "", text: cost }] : []),
-      ];
+      const costs = billedOf(drawn, isStacked)
+        .map(({ name, answers }) => ({ title: name, colour: "", text: billText(billOf(answers, now, place)) }))
+        .filter(({ text }) => text);
+      const rows = [...stacks.flatMap((stack) => rowsOf(stack, place)), ...costs];
       return rows.map((row) => ({ when, ...row }));
     },
   };

@@ -14,11 +14,12 @@ const dates = (/** @type {Intl.DateTimeFormatOptions} */ options) => new Intl.Da
 const days = dates({ dateStyle: "medium" });
 const isMidnight = (/** @type {number} */ time) => new Date(time).setHours(0, 0, 0, 0) === time;
 
-/** @param {number[]} range */
-export function spanText([begin, end]) {
-  if (end - begin > 5 * DAY_MS || (isMidnight(begin) && isMidnight(end))) return days.formatRange(begin, end - 1);
+/** @param {number[]} range @param {boolean} isExact a long span has its times too, and any span its seconds */
+export function spanText([begin, end], isExact = false) {
+  const isLong = !isExact && end - begin > 5 * DAY_MS;
+  if (isLong || (isMidnight(begin) && isMidnight(end))) return days.formatRange(begin, end - 1);
   const year = new Date(begin).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-  const second = end - begin < 600e3 ? "2-digit" : undefined;
+  const second = end - begin < 600e3 || (isExact && (begin % 60e3 || end % 60e3)) ? "2-digit" : undefined;
   const moments = dates({ year, month: "short", day: "numeric", hour: "numeric", minute: "2-digit", second });
   return moments.formatRange(begin, end);
 }

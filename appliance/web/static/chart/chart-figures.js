@@ -73,11 +73,13 @@ export function figuresToShow(drawn, per) {
     );
     const extremes = new Map(Object.entries({ Minimum: answer.lowest, Maximum: answer.highest }));
     const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
+    const estimate = warningOf([{ ...answer, caveats: answer.edge_caveats ?? [] }]);
     return [
       ...rmsFigures(answer),
       ...figures.map(([name, value]) => ({
         name,
         value: onLine(value, answer),
+        note: extremes.has(name) ? estimate : "",
         extreme: extremes.get(name),
       })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),

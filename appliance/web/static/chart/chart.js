@@ -132,7 +132,8 @@ function Charts({ parameters, first }) {
     const made = await saveView(names, view, view.isStacked ?? chart?.isStacked ?? false, saved);
     if (!made) return;
     setSaved(made);
-    change(() => Object.assign(view, viewIn(parametersOf(made))));
+    // A view keeps no dates, but the chart does.
+    if (view.period || view.isLive) change(() => Object.assign(view, viewIn(parametersOf(made))));
     toast(`Saved. It is listed under Chart${made.on_home ? " and on Home" : ""}.`);
   }
 
@@ -211,7 +212,7 @@ function PlotCard({ chart, view, change, onAll, touch, isLoading, children }) {
     event.preventDefault();
     change(act);
   }
-  const span = chart && spanText(chart.range);
+  const span = chart && spanText(chart.range, chart.isTyped);
   const label = chart && `Chart of ${chart.drawn.map(({ answer }) => answer.title).join(", ")}, ${span}. ${KEY_HELP}`;
   return html`<section class="card plot-card">
     <p class="plot-loading" role="status">${isLoading && html`<span>Loading …</span>`}</p>

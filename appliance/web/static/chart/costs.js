@@ -6,6 +6,7 @@ import { grouped, ofBars, quantityOf } from "./units.js";
 
 /**
  * @import { ChartAnswer } from "#api"
+ * @import { Drawn } from "./lines.js"
  * @typedef {ReturnType<typeof billOf>} Bill
  */
 
@@ -58,7 +59,7 @@ function chargesOf(answers, begin, end) {
  * @param {ChartAnswer[]} answers @param {number} now @param {number} [place]
  */
 export function billOf(answers, now, place) {
-  const meters = answers.some(({ costs }) => costs) ? answers.filter(({ bars }) => bars) : [];
+  const meters = answers.some(({ costs }) => costs) ? answers.filter(({ bars, costs }) => bars || costs) : [];
   const sumIn = (/** @type {(number | null)[]} */ column = []) => sumOf(place === undefined ? column : [column[place]]);
   const priced = meters.filter(({ costs }) => costs);
   // A price without a currency is in that of the others, if they agree.
@@ -68,7 +69,7 @@ export function billOf(answers, now, place) {
   const costs = grouped(priced, currencyOf).map((some) => {
     // In an earlier period, the bars of a meter that has since died end before the others.
     const edges = some
-      .map(({ bars }) => bars?.edges_ms ?? [])
+      .map(({ bars, costs }) => bars?.edges_ms ?? costs?.span_ms ?? [])
       .reduce((a, b) => (b[b.length - 1] > a[a.length - 1] ? b : a));
     const [begin, end] = place === undefined ? [edges[0], edges[edges.length - 1]] : edges.slice(place);
     const { amount: charges, isShared } = chargesOf(some, begin, Math.min(end, now));
@@ -80,6 +81,21 @@ export function billOf(answers, now, place) {
     amount: sumOf(some.map(({ costs, bars }) => sumIn(costs?.unpriced ?? bars?.counted))) ?? 0,
   }));
   return { costs, unpriced };
+}
+
+/**
+ * Return the series of each bill, with its name. Only meters that are added share a bill: of two that stand side by
+ * side, one may also count what the other does.
+ * @template {Drawn} T @param {T[]} drawn @param {boolean} isStacked
+ */
+export function billedOf(drawn, isStacked) {
+  const keyOf = (/** @type {T} */ { answer }) => (isStacked && answer.bars && quantityOf(answer) ? "added" : answer);
+  const bills = grouped(drawn, keyOf).filter((some) => some.some(({ answer }) => answer.costs));
+  return bills.map((some) => ({
+    name: bills.length > 1 && some.length === 1 ? `${some[0].answer.title}: cost` : "Cost",
+    drawn: some,
+    answers: some.map(({ answer }) => answer),
+  }));
 }
 
 /** Return a bill as "€12.30 + 4 kWh unpriced", or "" if it has nothing. @param {Bill} bill */

@@ -26,7 +26,7 @@ export function moved(time, { months = 0, days = 0, ms = 0 }, sign) {
 /** @param {string} compare @param {string} period @param {string} per @param {number[]} range @returns {Distance} */
 export function distanceOf(compare, period, per, [begin, end]) {
   // Chosen days may begin and end within a month.
-  const hasWholeMonths = new Date(begin).getDate() === new Date(end).getDate();
+  const hasWholeMonths = new Date(begin).getDate() === new Date(end).getDate() && end - begin > 2 * DAY_MS;
   const isByMonths =
     period === "month" || period === "year" || (per === "month" && (hasWholeMonths || compare === "year"));
   if (isByMonths) return { months: compare === "year" ? 12 : Math.max(Math.round((end - begin) / MONTH_MS), 1) };

@@ -20,6 +20,7 @@ import { inCommonUnits, isPower } from "./units.js";
  * @property {number[]} range
  * @property {string} per
  * @property {boolean} isStacked
+ * @property {boolean} [isTyped] the owner has typed the range
  * @property {boolean} isRunning the range has begun, and has not ended
  * @property {number} now
  * @property {ReturnType<typeof earlierOf> | null} earlier
@@ -72,7 +73,7 @@ async function askStruck({ sensor, metric }, [start, end], factor) {
 export async function load(names, view, { withStruck = [], isForFile = false } = {}) {
   const begun_ms = performance.now();
   view.keepUp();
-  const { per, look, hasMeter, compare, period, wantsBars } = view;
+  const { per, look, hasMeter, compare, period, wantsBars, isTyped } = view;
   const range = view.range();
   const now = view.now();
   const options = { wantsEnergy: wantsBars, wantsRms: look === "rms", isForFile };
@@ -113,7 +114,17 @@ export async function load(names, view, { withStruck = [], isForFile = false } =
   // As often as something new can be seen, and never more than a tenth of the node's time.
   const step_ms = Math.min(...answers.map((answer) => answer.step_ms), 60000);
   const pause_ms = Math.max(PAUSE_MS_MIN, step_ms / 2, 10 * (performance.now() - begun_ms));
-  const chart = { drawn, range, per, isStacked, isRunning: range[0] <= now && now < range[1], now, earlier, pause_ms };
+  const chart = {
+    drawn,
+    range,
+    per,
+    isStacked,
+    isTyped,
+    isRunning: range[0] <= now && now < range[1],
+    now,
+    earlier,
+    pause_ms,
+  };
   return { ...chart, panels: panelsOf(chart) };
 }
 

@@ -7,7 +7,13 @@ import * as format from "../format.js";
 /** @param {ChartAnswer[]} answers */
 export function remarksOn(answers) {
   return answers
-    .flatMap((answer) => [remarkOn(answer), sourceOf(answer), estimateRemark(answer), rmsRemark(answer)])
+    .flatMap((answer) => [
+      remarkOn(answer),
+      sourceOf(answer),
+      estimateRemark(answer),
+      edgeRemark(answer),
+      rmsRemark(answer),
+    ])
     .filter(Boolean);
 }
 
@@ -30,6 +36,12 @@ function sourceOf({ title: name, rolled_ms, kept_from_ms, fills_gaps, bars, kind
 function estimateRemark({ title: name, line_caveats }) {
   if (!line_caveats?.length) return "";
   return `The line of ${name} is partly an estimate: a roll-up that spans two points is drawn where its middle lies.`;
+}
+
+/** @param {ChartAnswer} answer */
+function edgeRemark({ title: name, edge_caveats }) {
+  if (!edge_caveats?.length) return "";
+  return `The figures of ${name} are estimates: the span cuts a roll-up, which counts on the side of its middle.`;
 }
 
 /** @param {ChartAnswer} answer */

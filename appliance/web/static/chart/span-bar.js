@@ -5,7 +5,7 @@ import { isPower } from "./units.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
 import { Field, useForm } from "../ui/forms.js";
 import { html, useRef } from "../ui/preact.js";
-import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
+import { areTooMany, PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
 import { typedRange } from "./typed-range.js";
 
 /**
@@ -51,7 +51,7 @@ export function SpanBar({ view, change, onAll }) {
     // The list must show its old choice again if the form is cancelled.
     if (choice === "days")
       return openDialog(html`<${RangeForm} view=${view} change=${change} />`).then(() => change(() => {}));
-    if (view.look !== "line") view.look = "";
+    if (view.wantsBars) view.look = "";
     change(() => (Number(choice) ? view.follow(Number(choice)) : view.showPeriod(choice)));
   }
   /** Show the day, or the week, month or year around it where one is shown. @param {Change} event */
@@ -103,7 +103,11 @@ export function LookList({ drawn, view, change }) {
   const plain = hasState && view.look !== "line" ? "" : "line";
   const look = hasMeter || (hasPower && view.wantsBars) ? view.per || "line" : plain;
   const show = (/** @type {Change} */ event) => change(() => view.showAs(event.currentTarget.value));
-  const options = [...usual, ["Line", "line"], ...(offersRms ? [["RMS", "rms"]] : [])].map(option);
+  const isUnfit = (/** @type {string} */ per) =>
+    view.isTyped && Object.hasOwn(SPAN_OF_BARS, per) && areTooMany(view.span, per);
+  const options = [...usual, ["Line", "line"], ...(offersRms ? [["RMS", "rms"]] : [])].map(
+    ([label, value]) => html`<option value=${value} disabled=${isUnfit(value)}>${label}</option>`,
+  );
   const chosen = offersRms && view.look === "rms" ? "rms" : look;
   return html`<select aria-label="Show as" value=${chosen} onChange=${show}>${options}</select>`;
 }

@@ -54,10 +54,13 @@ const BARS_MIN = 2;
 const BARS_USUAL_MAX = 100;
 const BARS_MAX = 800;
 
-// Returns the width of bars for a span: the wanted one if it fits. "": no bars fit.
-export function fittingBars(span, wanted) {
+export const areTooMany = (span, per) => span > BARS_MAX * SPAN_OF_BARS[per].length;
+
+// Returns the width of bars for a span: the wanted one if it fits. "": no bars fit. A typed span may have only one bar.
+export function fittingBars(span, wanted, isTyped = false) {
   const fits = (per, most) => span >= BARS_MIN * SPAN_OF_BARS[per].length && span <= most * SPAN_OF_BARS[per].length;
-  if (Object.hasOwn(SPAN_OF_BARS, wanted) && fits(wanted, BARS_MAX)) return wanted;
+  if (Object.hasOwn(SPAN_OF_BARS, wanted) && (isTyped ? !areTooMany(span, wanted) : fits(wanted, BARS_MAX)))
+    return wanted;
   return ["hour", "day"].find((per) => fits(per, BARS_USUAL_MAX)) ?? (fits("month", BARS_MAX) ? "month" : "");
 }
 

@@ -5,7 +5,7 @@ import { download } from "../ui/parts.js";
 import { earlierAt, stacksOf, sumAt, sumName } from "./bars.js";
 import { localTime, spanText, ZONE } from "./caption.js";
 import { caveatsIn, verdictOf } from "./caveats.js";
-import { billOf, sumOf } from "./costs.js";
+import { billedOf, billOf, sumOf } from "./costs.js";
 import { hasTimeline, statesOf } from "./timeline.js";
 import { ofBars } from "./units.js";
 
@@ -47,7 +47,8 @@ function coveredPart({ covered_ms }, begin, end, now) {
 }
 
 /** @param {Chart} chart @returns {Generator<Column>} */
-function* barColumns({ drawn, isStacked, earlier, now }) {
+function* barColumns(chart) {
+  const { drawn, isStacked, earlier, now } = chart;
   const edges = drawn.find(({ answer }) => answer.bars)?.answer.bars?.edges_ms;
   if (!edges) return;
   const times = edges.slice(0, -1).filter((begin) => begin <= now);
@@ -75,12 +76,11 @@ function* barColumns({ drawn, isStacked, earlier, now }) {
     );
   }
   const answers = drawn.map(({ answer }) => answer);
-  const bills = times.map((_, place) => billOf(answers, now, place));
-  const { costs, unpriced } = billOf(answers, now);
-  for (const [at, { currency }] of costs.entries())
-    yield column("Cost", currency, (place) => bills[place].costs[at].amount);
-  for (const [at, { unit, amount }] of unpriced.entries())
-    if (amount) yield column("Unpriced", unit, (place) => bills[place].unpriced[at].amount);
+  yield* costColumns(
+    drawn.filter(({ answer }) => answer.bars),
+    chart,
+    times,
+  );
   const notes = times.map((begin, place) => {
     const caveats = answers.flatMap((answer) => {
       const verdict =
@@ -91,6 +91,46 @@ function* barColumns({ drawn, isStacked, earlier, now }) {
     return [...caveats, ...(now < edges[place + 1] ? ["so far"] : [])].join("; ");
   });
   if (notes.some(Boolean)) yield { name: "Note", times, cells: notes };
+}
+
+/**
+ * Yield the columns of each bill. One that several meters share also has what the use of each has cost.
+ * @param {Drawn[]} drawn @param {Chart} chart @param {number[]} times of the bars @returns {Generator<Column>}
+ */
+function* costColumns(drawn, { isStacked, now }, times, suffix = "") {
+  /** @param {string} name @param {string} unit @param {(number | null)[]} amounts */
+  const column = (name, unit, amounts) => ({
+    name: withUnit(name + suffix, unit),
+    times,
+    cells: times.map((_, place) => rounded(amounts[place])),
+  });
+  for (const { name, answers } of billedOf(drawn, isStacked)) {
+    const priced = answers.flatMap(({ title, costs }) => (costs ? { title, ...costs } : []));
+    for (const own of priced.length > 1 ? priced : [])
+      yield column(`${own.title}: cost of the use`, own.currency, own.priced);
+    const bills = times.map((_, place) => billOf(answers, now, place));
+    const { costs, unpriced } = billOf(answers, now);
+    for (const [at, { currency }] of costs.entries())
+      yield column(
+        name,
+        currency,
+        bills.map((bill) => bill.costs[at].amount),
+      );
+    const rest = name === "Cost" ? "Unpriced" : `${answers[0].title}: unpriced`;
+    for (const [at, { unit, amount }] of unpriced.entries())
+      if (amount)
+        yield column(
+          rest,
+          unit,
+          bills.map((bill) => bill.unpriced[at].amount),
+        );
+  }
+}
+
+/** Yield the cost of each meter that is drawn as a line, in the row of the span's start. @param {Chart} chart */
+function* lineCostColumns(chart) {
+  const lines = chart.drawn.filter(({ answer }) => answer.costs && !answer.bars);
+  if (lines.length) yield* costColumns(lines, chart, [chart.range[0]], `, ${spanText(chart.range, true)}`);
 }
 
 /**
@@ -124,6 +164,11 @@ function* ownColumns(drawn, chart) {
     yield { name: withUnit(`${title}, minimum`, unit), times, cells: exact?.min?.map(BigInt) ?? min };
     yield { name: withUnit(`${title}, maximum`, unit), times, cells: exact?.max?.map(BigInt) ?? max };
     if (answer.rms) yield { name: withUnit(`${title}, RMS`, unit), times, cells: answer.rms.map(round) };
+    const caveats = [...(answer.line_caveats ?? []), ...(answer.edge_caveats ?? [])];
+    const notes = times.map((time, place) =>
+      verdictOf(caveatsIn({ ...answer, caveats }, time, Math.min(time + answer.step_ms, times[place + 1] ?? Infinity))),
+    );
+    if (notes.some(Boolean)) yield { name: `${title}, note`, times, cells: notes };
   }
   if (look === "line" && earlier && chart.earlier) {
     const { times_ms, rms, mean, values } = earlier.same;
@@ -145,7 +190,11 @@ function* ownColumns(drawn, chart) {
 
 /** @param {Chart} chart */
 export function spreadsheetOf(chart) {
-  const columns = [...chart.drawn.flatMap((series) => [...ownColumns(series, chart)]), ...barColumns(chart)];
+  const columns = [
+    ...chart.drawn.flatMap((series) => [...ownColumns(series, chart)]),
+    ...lineCostColumns(chart),
+    ...barColumns(chart),
+  ];
   const cells = columns.map(({ times, cells }) => new Map(times.map((time, place) => [time, cells[place]])));
   const times = [...new Set(columns.flatMap((column) => column.times))].sort((a, b) => a - b);
   const texts = times.map(localTime);

@@ -8,7 +8,7 @@ import { stacksOf } from "./bars.js";
 import { spanText } from "./caption.js";
 import { warningOf, withRmsCaveats } from "./caveats.js";
 import { figuresOf, rmsOfWindows } from "./chart-figures.js";
-import { billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
+import { billedOf, billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
 import { amountOf, hasRms, isPower, isSold, ofBars, quantityOf } from "./units.js";
 
 /**
@@ -89,15 +89,10 @@ function totalOf(name, drawn, figureOf, description, chart) {
   return { name, value: distinct(amount, description, { among }), warning, notes };
 }
 
-/** @param {Chart} chart @returns {Total[]} */
-function costsOf(chart) {
-  const { now, isStacked } = chart;
-  // Meters that are not added are no unpriced part of the bill either.
-  const drawn = chart.drawn.filter(({ answer }) => isStacked || answer.costs);
-  const bill = billOf(
-    drawn.map(({ answer }) => answer),
-    now,
-  );
+/** @param {ReturnType<typeof billedOf<Drawn>>[number]} billed @param {Chart} chart @returns {Total[]} */
+function costOf({ name, drawn, answers }, chart) {
+  const { now } = chart;
+  const bill = billOf(answers, now);
   if (!billText(bill)) return [];
   const before = billOf(
     drawn.flatMap(({ earlier }) => earlier?.same ?? []),
@@ -121,8 +116,8 @@ function costsOf(chart) {
     charges.length > 0 &&
       `Includes ${charges.map((costs) => money(costs.charges, costs.currency)).join(" + ")} of daily charges${once}`,
   ];
-  const warning = warningOf(drawn.map(({ answer }) => answer).filter(({ costs }) => costs));
-  return [{ name: "Cost", value: costText(bill) || "Unpriced", warning, notes }];
+  const warning = warningOf(answers.filter(({ costs }) => costs));
+  return [{ name, value: costText(bill) || "Unpriced", warning, notes }];
 }
 
 /** @param {Drawn[]} stack @param {Drawn[]} drawn all series of the chart */
@@ -189,7 +184,7 @@ export function totalsOf(chart, hasLines = false) {
       key: keyOf(answer),
     };
   });
-  return [...stacks, ...figures, ...costsOf(chart)];
+  return [...stacks, ...figures, ...billedOf(drawn, isStacked).flatMap((billed) => costOf(billed, chart))];
 }
 
 /**

@@ -82,7 +82,7 @@ export class View {
 
   // The width of a meter's bars, or "" for a line.
   get per() {
-    return this.look === "line" ? "" : fittingBars(this.span, this.look);
+    return this.look === "line" ? "" : fittingBars(this.span, this.look, this.isTyped);
   }
 
   // Whether bars were chosen. Only then is a power drawn as bars of its energy.
@@ -127,10 +127,10 @@ export class View {
     this.show(this.end - this.span, this.end);
   }
 
-  // Bars that do not suit the span bring their own span.
+  // Bars that do not suit the span bring their own span, unless the owner has typed it.
   showAs(look) {
     this.look = look;
-    if (!Object.hasOwn(SPAN_OF_BARS, look) || this.per === look) return;
+    if (!Object.hasOwn(SPAN_OF_BARS, look) || this.per === look || this.isTyped) return;
     if (this.isLive) this.follow(SPAN_OF_BARS[look].span);
     else this.showPeriod(SPAN_OF_BARS[look].period);
   }
