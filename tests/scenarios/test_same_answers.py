@@ -526,8 +526,8 @@ class SteadyHouse(House):
 def test_each_sum_and_count_of_a_steady_series_is_that_of_its_dropped_readings(
     roll_up, step, interval, day_count, value
 ):
-    # Only InfluxQL has steps that are narrower than the roll-up.
-    of_influxql = [by_influxql, by_influxql_with_harmless_condition]
+    # InfluxQL has no months, and it alone has steps that are narrower than the roll-up.
+    of_influxql = [] if step == "1mo" else [by_influxql, by_influxql_with_harmless_condition]
     interfaces = of_influxql + ([] if step == "5m" else [by_command, by_sdk, by_grpc, by_http])
     with machine_in_memory() as machine:
         house = SteadyHouse(machine, "Europe/Rome", roll_up, interval, day_count, value)

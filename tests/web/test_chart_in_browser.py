@@ -90,7 +90,7 @@ def test_a_typed_span_shows_its_times_and_survives_other_bars_and_a_save(page):
     typed = {"First day": "2024-10-04", "From": "6:15", "Last day": "2024-10-11", "Until": "7:45"}
     for name, text in typed.items():
         field(page, name).fill(text)
-    submit(page)
+    submit(page, "Show")
     title, times = page.locator(".plot-head h2"), re.compile(r"4.*6:15.*11.*7:45")
     expect(title).to_have_text(times)
     look = page.get_by_role("combobox", name="Show as")
