@@ -125,6 +125,7 @@ class Aggregator:
         self._aggregations = aggregations
         self._needed = frozenset[str]().union(*(_NEEDED[aggregation] for aggregation in aggregations))
         self.needs_deviations = "squares" in self._needed
+        self._needs_weights = not self._needed.isdisjoint({"count", "total"})
         self._grid = grid
         self._quantile = quantile
         self._label = label
@@ -142,7 +143,9 @@ class Aggregator:
         # The caller may go on in another thread, so numpy's setting for this one must end before each yield.
         for piece in pieces:
             with np.errstate(all="ignore"):
-                readings, weights = weighted(piece, with_deviations=self.needs_deviations)
+                readings, weights = weighted(
+                    piece, with_weights=self._needs_weights, with_deviations=self.needs_deviations
+                )
                 results = list(self._feed(readings, weights)) if len(readings.times) else []
             yield from results
         if self._open is not None:

@@ -87,6 +87,9 @@ class History:
         self.filled: list[range] = []
         """The gaps in and near the span that brought windows fill."""
 
+        self.is_swayed_by_grid = False
+        """Whether a single total of the span would prefer other roll-ups."""
+
         if sources is None or not sources.has_roll_ups:
             self.missing = _within([range(TIME_MIN, TIME_MAX)], TIME_MIN, readings.view.dropped_before)
             return
@@ -110,7 +113,10 @@ class History:
             gone_before = max(dropped_before, own.first_time) if own else TIME_MAX
         if (span := self._span) and (grid := self._grid) and len(counted) > 1:
             shared = range(max(counts.first_time for _, counts in counted), gone_before)
-            counted.sort(key=lambda pair: _cuts(pair[0], shared, span, grid))
+            cuts = {whole: _cuts(whole, shared, span, grid) for whole in wholes}
+            counted.sort(key=lambda pair: cuts[pair[0]])
+            of_total = sorted(wholes, key=lambda whole: cuts[whole][1])
+            self.is_swayed_by_grid |= of_total != [whole for whole, _ in counted]
         gaps = missing = _within([range(link.start, link.end)], born, gone_before)
         readings = self.readings.of(own) if own else None
         brought = sources.brought[link.series.names]

@@ -17,7 +17,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from appliance.errors import InvalidArgument
-from appliance.model import MeterKind
+from appliance.model import FLOAT_TYPE, MeterKind
 from appliance.names.roll_ups import STDDEV_FIGURE, usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
@@ -249,7 +249,8 @@ class SeriesQuery:
             elif self._kind.meter or not rolled.has_parts:
                 pieces = rolled.between(first, last, {"last", "max"}, caveats)
             else:
-                pieces = self._rolled_read(as_floats=True).between(first, last, {"last", "mean"}, caveats)
+                source = rolled if rolled.value_type is FLOAT_TYPE else self._rolled_read(as_floats=True)
+                pieces = source.between(first, last, {"last", "mean"}, caveats)
             aggregator = Aggregator(group, self.grid, label=self.spec.start)
             results = _whole(aggregator.run_summarized(pieces), dict.fromkeys(group, lost))
             # A chart shows its other figures, and leaves this one empty.
@@ -359,6 +360,7 @@ class SeriesQuery:
             )
             for part in history.parts
         ]
+        report.is_swayed_by_grid = self._rolled is not None and self._rolled.history.is_swayed_by_grid
         if self._rolled and self._all_go_on and Aggregation.INCREASE not in self.spec.aggregations:
             self._rolled.history.add_missing(report.caveats)
         elif self._has_all_readings():

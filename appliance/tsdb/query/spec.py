@@ -243,6 +243,9 @@ class Report(Struct):
     has_bursts: bool = False
     """Whether bursts fill some window, so that its TIME_MEAN may be the plain mean (plain_means.py)."""
 
+    is_swayed_by_grid: bool = False
+    """Whether its windows come from other roll-ups than a single total of the range would."""
+
     silence_limits: SilenceLimits | None = None
     """The silence limits on the day of the last reading, with `wants_silence_limits`."""
 

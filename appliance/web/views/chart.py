@@ -620,10 +620,12 @@ async def _add_points(
     grid = WindowGrid(spec.step_ns, windows)
     windowed = replace(spec, limit=POINTS_MAX + 1)
     columns, report = await read_reported(node, windowed)
-    # A line of roll-ups may come from a wider one than a total does, and draws a window at an edge in any case.
-    _add_figures(answer, await read_columns(node, asked.query(*FIGURES)) if rolled else columns)
     estimates = [caveat for caveat in report.caveats if caveat.reason is Reason.ESTIMATED]
     answer.line_caveats = [ChartCaveat.of(caveat) for caveat in estimates if not _is_at_edge(caveat, asked)]
+    # A line of roll-ups may come from a wider one than a total does, and draws a window at an edge in any case.
+    may_differ = report.is_swayed_by_grid or answer.line_caveats
+    has_figures = not rolled or (not may_differ and _are_figures_exact(columns, grid, estimates))
+    _add_figures(answer, columns if has_figures else await read_columns(node, asked.query(*FIGURES)))
     if weighted and answer.line_caveats:
         # The line moves cut windows to their middles. The figures of the span must not.
         columns |= await read_columns(node, replace(windowed, aggregations=(Aggregation.TIME_MEAN,)))
@@ -668,6 +670,24 @@ def _add_figures(answer: ChartAnswer, columns: Columns) -> None:
     lows, highs, lasts = ([value for value in columns[kind][1] if value is not None] for kind in FIGURES)
     answer.span_min, answer.span_max = min(lows, default=None), max(highs, default=None)
     answer.span_last = lasts[-1] if lasts else None
+
+
+def _are_figures_exact(columns: Columns, grid: WindowGrid, estimates: list[Caveat]) -> bool:
+    """Return whether a line has its minimum, its maximum and its last value in windows that are no estimates."""
+
+    def is_exact(time_ms: float) -> bool:
+        begin = round(time_ms) * MILLISECOND_NS
+        return not any(begin < one.end and one.start < begin + grid.width_at(begin) for one in estimates)
+
+    for kind, choose in ((Aggregation.MIN, min), (Aggregation.MAX, max)):
+        times_ms, values = columns[kind]
+        if not values or None in values:
+            return False
+        extreme = choose(cast("list[float]", values))
+        if not any(map(is_exact, compress(times_ms, (value == extreme for value in values)))):
+            return False
+    last_ms, lasts = columns[Aggregation.LAST]
+    return bool(lasts) and lasts[-1] is not None and is_exact(last_ms[-1])
 
 
 def _is_at_edge(caveat: Caveat, asked: ChartRequest) -> bool:

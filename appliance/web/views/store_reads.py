@@ -86,7 +86,8 @@ def in_milliseconds(times: Times) -> Floats:
 
 
 async def read_columns(node: AnyNode, spec: QuerySpec) -> Columns:
-    return (await read_reported(node, spec))[0]
+    """Run a query of one series without the work of a report."""
+    return (await read_reported(node, replace(spec, caveats_max=0)))[0]
 
 
 async def read_reported(node: AnyNode, spec: QuerySpec) -> tuple[Columns, Report]:

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from appliance.names.policies import Policy, RollUp
 from appliance.state.retention.policies import drop_readings, set_policy
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.web.views.chart import FIGURES
+from appliance.web.views.store_reads import read_columns
 from tests.web.views import test_rolled_means
 from tests.web.views.test_held import BEGIN, DAY, HOUR
 from tests.web.web_port import MS, get, store
@@ -77,3 +82,23 @@ async def test_a_long_span_marks_a_cut_window_only_if_it_holds_an_extreme(
 ) -> None:
     answer = await chart(http, "UTC", BEGIN - 99 * DAY, BEGIN + end_day * DAY + 16 * HOUR)
     assert ("edge_caveats" in answer) == is_marked
+
+
+@pytest.mark.parametrize("minutes", [(60,), (10, 60), (120, 180)], ids=str)
+async def test_the_figures_of_a_line_are_those_of_a_single_total(http, node, monkeypatch, minutes) -> None:
+    rng = random.Random(str(minutes))
+    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
+    widths = tuple(RollUp(count * HOUR // 60 * MS, 0) for count in minutes)
+    await node.commit(set_policy(Policy("*", "*", 0, widths)))
+    await store(node, NAME, {time: rng.random() for time in range(BEGIN, BEGIN + 3 * DAY, HOUR // 6)})
+    await test_rolled_means.roll_up(node, BEGIN + 3 * DAY)
+    await node.commit(drop_readings([(*NAME, (BEGIN + 2 * DAY + HOUR // 2) * MS)]))
+    for _ in range(30):
+        start = rng.randrange(BEGIN, BEGIN + 2 * DAY, HOUR // 6)
+        end = start + rng.randrange(HOUR, rng.choice([10, 48]) * HOUR, HOUR // 6)
+        asked = {"start": start, "end": end, "timezone": "UTC", "points": rng.choice([10, 16, 600])}
+        answer = await get(http, "chart", sensor=NAME[0], metric=NAME[1], **asked)
+        spec = QuerySpec(*NAME, start * MS, end * MS, aggregations=FIGURES, as_chart=True)
+        totals = [values[0] for _, values in (await read_columns(node, spec)).values()]
+        assert [answer["span_min"], answer["span_max"], answer["span_last"]] == totals, asked
+        assert answer["span_min"] <= min(answer["min"]) <= max(answer["max"]) <= answer["span_max"], asked

@@ -137,8 +137,8 @@ class RolledRead:
         self.history = History(readings, sources, span, grid, is_exact=cut_windows is not CutWindows.AS_CHART)
         self._parts = self.history.candidates
         extremes = [found.view for part in self._parts for name in _EXTREMES if (found := part.stored(name))]
-        self._value_type = common_type([readings.view, *extremes], converts=as_floats)
-        self._dtype = value_dtype(self._value_type)
+        self.value_type = common_type([readings.view, *extremes], converts=as_floats)
+        self._dtype = value_dtype(self.value_type)
         self.used_from, self.used_until = TIME_MAX, TIME_MIN
         """The outer edges of the windows that have replaced readings so far."""
 
@@ -357,7 +357,7 @@ class RolledRead:
             in_one_window(request.grid, first, with_deviations=STDDEV_FIGURE in request.statistics),
             check=readings.check,
             at_once=readings.at_once,
-            as_floats=self._value_type is FLOAT_TYPE,
+            as_floats=self.value_type is FLOAT_TYPE,
         )
         return readings.checked(readings.evenly(read.between(first, last)))
 
@@ -562,7 +562,7 @@ class RolledRead:
         zeros = np.zeros(len(times), np.int64)
         means = columns.get("mean", zeros.view(np.float64))
         values = (columns[name] for name in _OF_ONE_READING if name in columns)
-        least = next(values, means if self._value_type is FLOAT_TYPE else zeros)
+        least = next(values, means if self.value_type is FLOAT_TYPE else zeros)
         with np.errstate(all="ignore"):
             sums = means * counts
             fields: dict[str, Values] = {

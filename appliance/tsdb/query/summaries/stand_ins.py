@@ -59,7 +59,7 @@ def in_one_window(grid: WindowGrid, first: int, *, with_deviations: bool = False
     )
 
 
-def weighted(piece: Summarized, *, with_deviations: bool = False) -> Weighted:
+def weighted(piece: Summarized, *, with_weights: bool = True, with_deviations: bool = False) -> Weighted:
     """Replace each row by its first, last and extreme readings. The first bears the count and the sums of all."""
     readings, rows = without_nan(piece.readings), piece.rows
     if rows is None:
@@ -75,6 +75,8 @@ def weighted(piece: Summarized, *, with_deviations: bool = False) -> Weighted:
     merge = _Merge(readings.times, rows.begin, np.full(rows.row_count, 4))
     times = merge.columns(readings.times, _in_turn(rows.first_time, earlier_time, later_time, rows.last_time))
     values = merge.columns(readings.values, _in_turn(rows.first, earlier, later, rows.last))
+    if not with_weights:
+        return Weighted(Columns(times, values))
     counts = merge.overwritten(np.broadcast_to(1, len(times)), _in_turn(rows.valid_count, 0, 0, 0))
     sums = float_sums = merge.overwritten(values, _in_turn(rows.float_sum, 0, 0, 0))
     if values.dtype != np.float64:
