@@ -122,7 +122,12 @@ def _share(rows: Summaries, since: Integers, until: Integers, times: Times) -> S
 
     with np.errstate(all="ignore"):
         return rows._replace(
-            **dict.fromkeys(("begin", "end", "first_time", "last_time", "min_time", "max_time"), times),
+            begin=times,
+            end=times,
+            first_time=times,
+            last_time=times,
+            min_time=times,
+            max_time=times,
             valid_count=counts,
             float_sum=np.where(
                 counts == rows.valid_count, rows.float_sum, rows.float_sum * counts / rows.valid_count
