@@ -58,6 +58,15 @@ class Election:
         if not self._replica.others and self._replica.is_voter:
             self.deadline_ns = min(self.deadline_ns, self._replica.now_ns() + ALONE_TIMEOUT_NS_MAX)
 
+    def skip_if_only_member(self) -> None:
+        """End the election timeout now if the stored configuration has no other member. Call it only at the start.
+
+        With a learner it runs as usual: that gives the learner time to report that this node's disk has gone back, or
+        that the cluster was recovered without it.
+        """
+        if self._replica.is_voter and len(self._replica.members) == 1:
+            self.deadline_ns = self._replica.now_ns()
+
     def heard_leader(self) -> None:
         """Record a frame from the current leader, and restart the election timer."""
         self._heard_leader_ns = self._replica.now_ns()

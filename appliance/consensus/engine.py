@@ -129,6 +129,7 @@ class Engine:
         self._heartbeat_due_ns = 0
         log.on_configuration = self._configure
         self._configure()
+        self._election.skip_if_only_member()
 
     # state -----------------------------------------------------------------------------------------------
 
