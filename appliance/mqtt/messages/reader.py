@@ -149,6 +149,10 @@ def series_at(topic: str, path: Sequence[str | int]) -> Series:
     return sensor_name(sensor), metric_name(".".join([metric, *map(str, path)]))
 
 
+def _has_any(exists: Exists, series: Series) -> bool:
+    return any(exists(series, is_text) for is_text in (False, True))
+
+
 class MessageReader:
     """Reads one message into `found`."""
 
@@ -181,7 +185,9 @@ class MessageReader:
         self._filters = filters
         self._has_series = exists
         self._is_discovered = is_discovered
-        self.items = ListItems(now_ns, self._has_any, is_discovered, holds_other_text, keys, labels)
+        # A method would make a cycle, and the garbage collector skips what has lived for a while (host/memory.py).
+        has_any = partial(_has_any, exists)
+        self.items = ListItems(now_ns, has_any, is_discovered, holds_other_text, keys, labels)
         self._is_object = False
         self._is_state = False
         self._has_relayed = False
@@ -235,9 +241,6 @@ class MessageReader:
 
     def _exists(self, series: Series, *, is_text: bool = False) -> bool:
         return self._has_series(series, is_text)
-
-    def _has_any(self, series: Series) -> bool:
-        return self._exists(series) or self._exists(series, is_text=True)
 
     def _read(self) -> Steps[None]:
         if not self._topic:

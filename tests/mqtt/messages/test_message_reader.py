@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 
 import pytest
@@ -347,3 +348,27 @@ def test_a_sentence_in_a_log_makes_no_sensor(
     topic: str, payload: bytes, series: list[tuple[str, str]]
 ) -> None:
     assert [value.series for value in read_message(topic, payload, NOW_NS).values] == series
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b"21.5",
+        b'{"power": 5, "state": "ON", "update": {"state": "idle"}}',
+        json.dumps(
+            {"values": [{"id": f"Tag{n}", "v": n, "q": True, "t": NOW_MS} for n in range(100)]}
+        ).encode(),
+        b"climate,room=hall temperature=21",
+    ],
+    ids=["number", "object", "list", "line"],
+)
+def test_a_message_is_freed_without_the_garbage_collector(payload):
+    """The collector skips what has lived for a while (host/memory.py), as a long message does."""
+    read_message("plant/gateway", payload, NOW_NS)
+    gc.collect()
+    gc.disable()
+    try:
+        assert read_message("plant/gateway", payload, NOW_NS).values
+        assert gc.collect() == 0
+    finally:
+        gc.enable()
