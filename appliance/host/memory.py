@@ -92,7 +92,8 @@ class Survivors:
     """Exempts survivors of a pass over the oldest generation from later passes, until memory in use has doubled.
 
     With ten thousand series each such pass would hold the interpreter for 30 ms (measured) without finding a cycle. A
-    cycle that is frozen and becomes garbage later waits for the next full pass, and full passes become ever rarer.
+    cycle that is frozen and becomes garbage later waits for the next full pass, and full passes become ever rarer. So
+    the objects of a connection or a request must not form a cycle, and `script/check memory` looks for such cycles.
     Memory that a query or a checkpoint needs for a while causes none: see LASTING_S and BRIEF_S. Memory is measured by
     the allocator's count of blocks, which takes 0.05 ms for two million. Counting the frozen objects would walk through
     all of them: 25 ms for 240,000, in the middle of a query that creates and drops as many.

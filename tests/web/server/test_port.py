@@ -164,14 +164,14 @@ async def test_a_closed_connection_is_freed_without_the_garbage_collector(tls, e
         writer.write(REQUEST)
         await reader.readuntil(b"ok")
         (connection,) = map(weakref.ref, web._connections())
-        gc.freeze()
+        gc.disable()
         try:
             getattr(writer.transport, ending)()
             while web._connections():
                 await asyncio.sleep(0.001)
             assert connection() is None
         finally:
-            gc.unfreeze()
+            gc.enable()
 
 
 async def test_a_handshake_that_does_not_come_ends_its_connection(

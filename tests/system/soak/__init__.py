@@ -1,0 +1,1 @@
+"""`script/check memory`: one secured node under a steady load, whose memory must become flat."""
