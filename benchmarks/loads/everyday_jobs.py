@@ -98,10 +98,27 @@ def _dated(random: Random) -> dict[str, object]:
     return {"Time": datetime.now(UTC).isoformat(), **_nested(random), "TempUnit": "C"}
 
 
+def _plug(random: Random) -> dict[str, object]:
+    """Return a message of a plug by Zigbee2MQTT. The numbers of its firmware are not stored."""
+    return {
+        "child_lock": "UNLOCK",
+        "current": round(random.random(), 2),
+        "energy": 41.27,
+        "indicator_mode": "off/on",
+        "linkquality": random.randrange(40, 200),
+        "power": random.randrange(300),
+        "power_outage_memory": "restore",
+        "state": "ON",
+        "update": {"installed_version": 192, "latest_version": 192, "state": "idle"},
+        "voltage": random.randrange(228, 235),
+    }
+
+
 PAYLOADS: Final[dict[str, Callable[[Random], dict[str, object]]]] = {
     "5 values": _flat,
     "41 nested values": _nested,
     "41 nested values, a time and a unit as texts": _dated,
+    "the values of a Zigbee2MQTT plug": _plug,
 }
 
 
@@ -109,6 +126,8 @@ def measure_messages(figures: Figures, broker: Broker, shape: str) -> None:
     """Publish a burst with QoS 1, so that its commits cost little. A message is acknowledged when it is stored."""
     random = Random(0)
     topic = f"tele/meter{list(PAYLOADS).index(shape)}/SENSOR"
+    if PAYLOADS[shape] is _plug:
+        topic = "zigbee2mqtt/Plug"
     burst = b"".join(
         packets.publish(topic, json.dumps(PAYLOADS[shape](random)).encode(), qos=1, packet_id=1 + number)
         for number in range(MESSAGES)

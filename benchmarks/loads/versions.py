@@ -12,10 +12,12 @@ imports CPU of `import` for a small table, without and with roll-ups
 lists   CPU for a list of 10,000 keys; etcd has no TLS here
 mqtt    CPU for MQTT messages with few and with many values
 start   CPU until a restarted follower tells systemd that it is ready
+waits   CPU of one node for a month's panel, beside InfluxDB and VictoriaMetrics, and for charts, also over roll-ups;
+        the time from its start to the first write
 kill, freeze, cut
         the time without writes after that fault of the leader
 
-All parts take about 30 minutes. In each, the clusters run at once and take short turns, so that a change of the
+All parts take about 45 minutes. In each, the clusters run at once and take short turns, so that a change of the
 machine's speed affects them alike.
 """
 
@@ -40,12 +42,14 @@ from benchmarks.harness.checkouts import add_source_option, programs_of
 from benchmarks.harness.figures import FAST_DISK, SLOW_DISK, Figures
 from benchmarks.harness.flushes import slow_flushes
 from benchmarks.harness.installed import enter_own_network
-from benchmarks.loads import broker, everyday_jobs, failing, keeping, reading, writing
+from benchmarks.loads import broker, everyday_jobs, failing, keeping, reading, waits, writing
 from benchmarks.loads.house import Step, take_steps, usual_house
 from benchmarks.loads.writing import Way, WriteLoad
 from benchmarks.reports import markdown
 from benchmarks.systems import Etcd, System, running
+from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.raftberry import Raftberry
+from benchmarks.systems.victoriametrics import VictoriaMetrics
 from tests.process.support.nodes import ROOT, Program
 
 DISKS: Final = {
@@ -90,10 +94,11 @@ class Scale(Struct, frozen=True):
     rounds: int
     faults: int
     house_s: float
+    floor_count: int
 
 
-FULL: Final = Scale(rounds=7, faults=9, house_s=120)
-QUICK: Final = Scale(rounds=1, faults=1, house_s=20)
+FULL: Final = Scale(rounds=7, faults=9, house_s=120, floor_count=3)
+QUICK: Final = Scale(rounds=1, faults=1, house_s=20, floor_count=1)
 
 
 def in_turns(systems: Sequence[Each], rounds: int) -> Iterator[tuple[int, Each]]:
@@ -214,6 +219,18 @@ class Run(Struct, frozen=True):
             for _, version in in_turns(versions, self.scale.rounds):
                 keeping.measure_ready(self.figures, version)
 
+    def waits(self) -> None:
+        with (
+            self.versions(size=1) as versions,
+            running(Influxdb(self.folder / "influxdb")) as influxdb,
+            running(VictoriaMetrics(self.folder / "victoriametrics")) as victoria,
+        ):
+            for number, (place, version) in in_turns([*enumerate(versions)], self.scale.rounds):
+                waits.measure_first_write(self.figures, version, self.folder / f"new-{number}-{place}" / "n1")
+            waits.fill(versions, [influxdb, victoria], self.scale.floor_count)
+            for number, system in in_turns([*versions, influxdb, victoria], self.scale.rounds):
+                waits.measure_reads(self.figures, system, number, self.scale.floor_count)
+
     def fail(self, fault: str) -> None:
         is_linked = fault == "cut"
         with self.versions(is_linked=is_linked) as versions, self.etcd(is_linked=is_linked) as etcd:
@@ -224,8 +241,10 @@ class Run(Struct, frozen=True):
                     failing.measure_fault(self.figures, system, fault, trial=trial, after_s=1.5)
 
     @contextmanager
-    def versions(self, *, is_linked: bool = False, prefix: Sequence[str] = ()) -> Iterator[list[Raftberry]]:
-        versions = [Raftberry(self.folder / str(place), one) for place, one in enumerate(self.programs)]
+    def versions(
+        self, *, is_linked: bool = False, prefix: Sequence[str] = (), size: int = 3
+    ) -> Iterator[list[Raftberry]]:
+        versions = [Raftberry(self.folder / str(place), one, size) for place, one in enumerate(self.programs)]
         with ExitStack() as stack:
             for version in versions:
                 for node in version.cluster:
@@ -265,6 +284,7 @@ PARTS: Final[dict[str, Callable[[Run], None]]] = {
     "lists": Run.lists,
     "mqtt": Run.mqtt,
     "start": Run.start,
+    "waits": Run.waits,
     **{fault: partial(Run.fail, fault=fault) for fault in failing.FAULTS},
 }
 
@@ -283,7 +303,8 @@ def main() -> int:
     if unknown := set(options.only) - set(PARTS):
         parser.error(f"{min(unknown)} is none of {', '.join(PARTS)}")
     programs = programs_of(options.against, is_source=options.source)
-    packages.fetch("etcd")
+    for system in ("etcd", *(("influxdb", "victoriametrics") if "waits" in options.only else ())):
+        packages.fetch(system)
     enter_own_network()
     with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
         run = Run(programs, Path(folder), QUICK if options.quick else FULL)

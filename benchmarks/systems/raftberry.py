@@ -16,10 +16,10 @@ class Raftberry:
 
     protocol = "raftberry"
 
-    def __init__(self, folder: Path, program: Program) -> None:
+    def __init__(self, folder: Path, program: Program, size: int = 3) -> None:
         self.name = "raftberry" if program.name == THIS_TREE.name else program.name
         shutil.rmtree(folder, ignore_errors=True)
-        self.cluster = InstalledCluster(folder, program)
+        self.cluster = InstalledCluster(folder, program, size=size)
         self.endpoints: list[str] = []
         self.links: Links | None = None
 
