@@ -7,7 +7,6 @@ last checkpoint or compaction. Row groups are decoded once for many series (`gat
 from __future__ import annotations
 
 import heapq
-import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
@@ -411,8 +410,9 @@ class DecodedSeries:
     """
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
         self._cache: BoundedCache[tuple[bytes, int], tuple[Times, Bits]] = BoundedCache(DECODED_BYTES_MAX)
+        self._writable = [self._cache]
+        """Empty while a thread changes the cache. Another thread then stores nothing, so that none has to wait."""
 
     def get(self, key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
         """Return the times and bits of one series in a row group, read-only. Raises CorruptData."""
@@ -422,8 +422,14 @@ class DecodedSeries:
         times, bits = (column.copy() for column in decode_series_of(key, record, ref))
         times.flags.writeable = bits.flags.writeable = False
         size_bytes = _DECODED_OVERHEAD_BYTES + len(record) + times.nbytes + bits.nbytes
-        with self._lock:
-            self._cache.put((record, ref), (times, bits), size_bytes)
+        try:
+            cache = self._writable.pop()
+        except IndexError:
+            return times, bits
+        try:
+            cache.put((record, ref), (times, bits), size_bytes)
+        finally:
+            self._writable.append(cache)
         return times, bits
 
 
