@@ -820,7 +820,10 @@ async def _narrowed(
         if part.end - part.start <= met[0].width_ns // 2:
             middle = (part.start + part.end) // 2
             return asked.within(met[0].windows.begin_of(middle), met[0].windows.end_of(middle))
-        step_ns = replace(part, points=SEARCHED_WINDOWS).step_ns
+        # Roll-ups have no summaries to cut, so one query will do. A fifth of their width rounds up to half at most.
+        fifths = (part.end - part.start) * 5 // met[0].width_ns + 1
+        is_rolled = met[0].start <= part.start and part.end <= met[0].end and fifths <= POINTS_MAX
+        step_ns = replace(part, points=max(SEARCHED_WINDOWS, fifths if is_rolled else 0)).step_ns
         spec = replace(part.query(aggregation), step_ns=step_ns)
         times_ms, values = (await read_columns(node, spec))[aggregation]
         if value not in values:
