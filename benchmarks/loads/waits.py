@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
@@ -30,6 +31,9 @@ FLOOR_ROOMS: Final = 20
 
 ROLL_UP_S: Final = 900
 """A node applies its policies ten minutes after its start."""
+
+IDLE_SHARE_MAX: Final = 0.02
+"""Of a core. Above it, roll-ups or compactions still run, whose CPU would count as that of a request."""
 
 
 def _address_of(system: System) -> str:
@@ -72,7 +76,14 @@ def fill(versions: list[Raftberry], others: list[System], floor_count: int) -> N
         while not json.loads(_ask(version, _chart("hall", "old", 30))[1])["rolled_ms"]:
             assert time.monotonic() < ends_s, f"{version.name} has made no roll-ups"
             time.sleep(keeping.SETTLE_S)
+    for version in versions:
+        wait_for(f"{version.name} to end its upkeep", partial(_is_idle, version), timeout_s=ROLL_UP_S)
+
+
+def _is_idle(system: System) -> bool:
+    begun_s = machine.cpu_of(system.pids())
     time.sleep(keeping.SETTLE_S)
+    return machine.cpu_of(system.pids()) - begun_s < IDLE_SHARE_MAX * keeping.SETTLE_S
 
 
 def _chart(sensor: str, metric: str, days: int) -> str:
