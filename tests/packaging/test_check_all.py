@@ -209,3 +209,19 @@ def test_a_release_is_built_only_after_its_checks_have_passed(upgrade, is_built)
         add_check(name, text)
     assert run("script/release")[1] == ["package", "install", "upgrade", *["built"] * is_built]
     assert run("script/release", "--no-checks")[1] == ["built"]
+
+
+def test_an_unsigned_release_needs_no_key_and_has_all_packages():
+    write_program(Path("packaging/scripts/require"), "")
+    write_program(Path("script/build-deb"), "")
+    Path("pyproject.toml").write_text('version = "1.2.3"\n')
+    names = {
+        "python3-raftberry_1.2.3_all.deb",
+        *(f"raftberry_1.2.3_{arch}.deb" for arch in ("amd64", "arm64")),
+        *(f"python3-grpcio-raftberry_1.2.3_{arch}.deb" for arch in ("amd64", "arm64", "armhf")),
+    }
+    Path("dist").mkdir()
+    for name in (*names, "raftberry_1.2.3+1_amd64.deb"):
+        Path("dist", name).touch()
+    run("script/release", "--no-checks", "--tag", "v1.2.3", "--unsigned", "dist/packages")
+    assert {path.name for path in Path("dist/packages").iterdir()} == names
