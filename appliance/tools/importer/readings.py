@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
@@ -67,6 +67,20 @@ def join(parts: Sequence[Readings]) -> Readings:
     return (
         Readings(*(np.concatenate(columns) for columns in zip(*parts, strict=True))) if parts else NO_READINGS
     )
+
+
+def joined_up_to(pieces: Iterable[Readings], size: int) -> Iterator[Readings]:
+    """Concatenate successive pieces until they have at least `size` readings."""
+    held: list[Readings] = []
+    count = 0
+    for piece in pieces:
+        held.append(piece)
+        count += piece.size
+        if count >= size:
+            yield join(held)
+            held, count = [], 0
+    if held:
+        yield join(held)
 
 
 def sort_and_deduplicate(readings: Readings) -> tuple[Readings, Readings, Readings]:

@@ -9,7 +9,7 @@ import pytest
 
 from appliance.tools.importer.collected import CollectedSeries
 from appliance.tools.importer.comparison import Comparison
-from appliance.tools.importer.readings import Readings
+from appliance.tools.importer.readings import Readings, joined_up_to
 from raftberry.v1.reading_pb2 import Series
 
 MS = 1_000_000
@@ -28,3 +28,11 @@ def test_a_series_is_queried_only_if_its_times_meet_those_of_the_file(first_ns, 
     listed = Series(reading_count=2, first_time_unix_nano=first_ns, last_time_unix_nano=last_ns)
     Comparison(connection, Mock(), is_raw=False).compare(CollectedSeries("s", "m"), readings, listed=listed)
     assert connection.stream.call_count == query_count
+
+
+@pytest.mark.parametrize(("size", "sizes"), [(1, [3, 3, 3]), (5, [6, 3]), (6, [6, 3]), (7, [9]), (10, [9])])
+def test_small_pieces_are_joined_in_order_for_one_query(size, sizes):
+    whole = Readings(np.zeros(9, np.uint32), np.arange(9), np.ones(9, np.int64), np.ones(9, bool))
+    joined = list(joined_up_to((whole.at(slice(start, start + 3)) for start in (0, 3, 6)), size))
+    assert [piece.size for piece in joined] == sizes
+    assert [time for piece in joined for time in piece.times] == list(range(9))
