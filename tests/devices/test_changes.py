@@ -22,8 +22,10 @@ from appliance.rpc.methods import (
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.corrections import add_correction
+from appliance.state.operations import delete_listed_series
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from appliance.tsdb.corrections import Correction, CorrectionKind
+from appliance.tsdb.encoding.series_keys import key_of
 from tests.api.harness import serving
 from tests.memory_node import memory_node
 from tests.mqtt.recording import House, values_of
@@ -227,3 +229,12 @@ async def test_a_former_description_that_outlasts_its_deleted_series_goes_with_t
     assert house.describe(PLUG, "energy").unit == "Wh"
     await send_each(house, (other, ""))
     assert (house.describe(PLUG, "energy").unit, house.describe("shed", "level").unit) == ("kWh", "L")
+
+
+async def test_an_alarm_that_watches_the_newest_twin_is_not_blind_without_an_earlier_one(house):
+    await send_each(house, *(("gate", {"sn": name, "bar": 1}) for name in ("old", "visitor", "new")))
+    await house.node.commit(set_alarm(Rule("high", "gate", "bar", Condition.ABOVE, 5, 5)))
+    before = problems(house)
+    await house.node.commit(delete_listed_series([key_of("gate@id:visitor", "bar")]))
+    assert house.node.state.find_series("gate@id:visitor", "bar") is None
+    assert problems(house) == before != []

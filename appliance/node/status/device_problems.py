@@ -106,7 +106,8 @@ def outdated_alarms(state: StateMachine) -> Iterator[Problem]:
     hints = list(filter(is_hint, state.descriptions.changes.by_id.values()))
     watched = watched_by_rule(state) if hints else {}
     for hint in hints:
-        new_names = {(one.sensor, one.metric): (one.new_sensor, one.metric) for one in hint.series}
+        # The hint of a new identifier names its series once for each twin, and is about the first.
+        new_names = {(one.sensor, one.metric): (one.new_sensor, one.metric) for one in reversed(hint.series)}
         old_names = set(new_names)
         for name, own in sorted(watched.items()):
             is_outdated = any(new_names[old] not in own for old in own & old_names)
