@@ -65,6 +65,17 @@ async def test_a_new_series_begins_as_a_twin_and_stays_there(node, kind, is_noti
         assert node.state.descriptions.claims.get(("s", "t")) == NO_CLAIM
 
 
+async def test_readings_that_were_submitted_and_refused_are_stored_once(node) -> None:
+    async with serving(node, LeftOut(), ()) as period:
+        with node.without_majority():
+            take(period, board("freezer", 0))
+            await until(lambda: period.committer.problem)
+            notice_the_loss(node, period)
+            take(period, board("kitchen", 1))
+        node.clock.skipped_ns += SECOND_NS
+        assert await settled(node, period) == {"s@id:freezer": [0], "s@id:kitchen": [1]}
+
+
 async def test_a_series_of_the_state_keeps_its_name(node) -> None:
     await House(node).send(("s", {"ts": NOW_NS // SECOND_NS - 200, "t": -1}))
     async with serving(node, LeftOut(), ()) as period:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.forms import PayloadForms
+from appliance.mqtt.messages.item_labels import KnownLabels
 from appliance.mqtt.messages.parsed import ParsedMessage
 from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters
@@ -16,8 +17,9 @@ from appliance.mqtt.messages.topics import Filters
 NOW_NS = 1_800_000_000_000_000_000
 FILTERS = Filters(["#"])
 
-TOPICS = ["room/a", "room/7", "rtl_433/x/events", "domoticz/out", "room/id", "room/set", "a"]
+TOPICS = ["room/a", "room/7", "rtl_433/x/events", "domoticz/out", "room/id", "room/set", "a", "zigbee2mqtt/a"]
 KEYS = ["t", "h", "t", "time", "ts", "id", "idx", "model", "channel", "nvalue", "version", "a 5 b", "value"]
+KEYS += ["sensor", "pin_code"]
 WORDS = ['"ON"', "true", "null", '"heat"', '"5"', '" 5 "', '"007"', "nan", "1e3", '"#"', '"#"', '"at 5 pm"']
 NUMBERS = ["0", "-0", "7", "7", "21.5", "-3.25", "1799999999", "1799999999000", "999999999999999"]
 NUMBERS += ["1234567890123456", "007", "1.", "1e5"]
@@ -72,12 +74,18 @@ def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> N
     read_count = timed_count = left_out_count = 0
     for _ in range(3_000):
         topic, pieces = rng.choice(TOPICS), random_form(rng).split("@")
+        numbers = rng.choices(NUMBERS, k=len(pieces) - 1)
+        # A form with a number that is no reading is used only while that number stays.
+        kept_share = rng.choice((0, 0.8))
         for _ in range(6):
             missing = {rng.randrange(4)} if rng.random() < 0.2 else set()
-            text = pieces[0] + "".join(rng.choice(NUMBERS) + piece for piece in pieces[1:])
+            numbers = [each if rng.random() < kept_share else rng.choice(NUMBERS) for each in numbers]
+            text = pieces[0] + "".join(map(str.__add__, numbers, pieces[1:]))
             payload = text.replace("#", rng.choice(TIMES)).encode()
             if found := forms.read(topic, payload, NOW_NS, is_discovered):
-                reader = MessageReader(topic, payload, NOW_NS, FILTERS, exists, is_discovered)
+                reader = MessageReader(
+                    topic, payload, NOW_NS, FILTERS, exists, is_discovered, labels=KnownLabels()
+                )
                 list(reader.read())
                 assert without_examples(found) == without_examples(reader.found), payload
                 read_count += 1
