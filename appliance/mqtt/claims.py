@@ -4,8 +4,8 @@ The state records that *claim*. The values of another identifier go to a twin (n
 claims its series with its label, which tells how many labels a topic has, and whose a series is if its name
 lacks the label.
 
-Invariant: a claim counts only while its series exists, and an identifier that has a twin stays there. No message waits
-for the cluster. Loop thread only.
+Invariant: a claim counts only while its series exists, and an identifier that has a twin stays there unless it owns
+the original. No message waits for the cluster. Loop thread only.
 """
 
 from __future__ import annotations
