@@ -4,8 +4,8 @@ The state records that *claim*. The values of another identifier go to a twin (n
 claims its series with its label, which tells how many labels a topic has, and whose a series is if its name
 lacks the label.
 
-Invariant: a claim counts only while its series exists, and an identifier that has a twin stays there unless it owns
-the original. No message waits for the cluster. Loop thread only.
+Invariant: a claim counts only while its series exists, and an identifier that has a twin stays there. No message waits
+for the cluster. Loop thread only.
 """
 
 from __future__ import annotations
@@ -95,12 +95,12 @@ class Claims:
         held = self._claim_on(series)
         wanted = Claim(held.device or claim.device, held.item or claim.item)
         has_space = wanted == held or self._store.fits(series, wanted, limits.CLAIMS_BYTES_MAX)
-        if claim.device not in ("", held.device):
+        if claim.device:
             twin = self._twin(series, claim)
             if self._exists(twin):
                 return twin
             # Without a record, only the name of a new series can say whose it is.
-            if held.device or not (has_space or self._exists(series)):
+            if claim.device != held.device and (held.device or not (has_space or self._exists(series))):
                 self._new_twins[twin] = series
                 return twin
         if wanted != held and has_space:

@@ -76,6 +76,13 @@ async def test_readings_that_were_submitted_and_refused_are_stored_once(node) ->
         assert await settled(node, period) == {"s@id:freezer": [0], "s@id:kitchen": [1]}
 
 
+async def test_a_device_stays_in_its_twin_although_its_claim_was_committed_after_all(node) -> None:
+    house = House(node)
+    await house.send(("s", board("freezer", 0)), ("s@id:freezer", {"ts": NOW_NS // SECOND_NS - 99, "t": 1}))
+    await house.send(("s", board("freezer", 2)))
+    assert await values_of(node, "s@id:freezer", "t") == [1, 2]
+
+
 async def test_a_series_of_the_state_keeps_its_name(node) -> None:
     await House(node).send(("s", {"ts": NOW_NS // SECOND_NS - 200, "t": -1}))
     async with serving(node, LeftOut(), ()) as period:
