@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from tests.host.test_host import make_root
+from tests.process.support import stored_content_19
 from tests.process.support.client import values_of
 from tests.process.support.membership import restored
 from tests.process.support.mqtt import Device, serving_node
@@ -52,6 +53,8 @@ with {"Writer": Writer, "Client": Client}[kind](node, spool=spool) as client:
 
 def check_stored_data(folder: Path, previous: Program, oldest: Program) -> None:
     """Let the release open, salvage and restore every kind of content, as this tree has stored it."""
+    # With any other glob, the release begins the position of a forwarding anew, as docs/run/upgrade.md says.
+    stored_content_19.MARKED_GLOB += "*"
     record(program_in(ROOT), [oldest], folder / "made", folder / "stored.tar.xz")
     stored = Stored(folder / "stored.tar.xz", folder / "unpacked", program=previous)
     stored.check_backup()

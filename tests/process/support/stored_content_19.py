@@ -196,8 +196,11 @@ def send_lines(node: Node, *lines: tuple[str, str], **headers: str) -> None:
     access.RevokeToken(access_pb2.RevokeTokenRequest(name="lines"))
 
 
+MARKED_GLOB = "{name}/marked"
+
+
 def marked_position(name: str) -> forward_marks_pb2.ForwardPosition:
-    return forward_marks_pb2.ForwardPosition(name=name, sensor=f"{name}/marked")
+    return forward_marks_pb2.ForwardPosition(name=name, sensor=MARKED_GLOB.format(name=name))
 
 
 def listed_marks(channel: grpc.Channel, name: str) -> list[forward_marks_pb2.ListMarksResponse]:
