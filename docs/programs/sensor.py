@@ -8,7 +8,7 @@ NODES = sys.argv[1:] or ["pi-1.local:7440", "pi-2.local:7440", "pi-3.local:7440"
 
 with Client(NODES, spool="sensor-spool/") as client:
     while True:
-        time_ns, soil = time.time_ns(), round(random.uniform(40, 45), 1)  # read your sensor here
-        client.write("greenhouse", {"soil": soil}, time_ns)  # leave time_ns out if the clock has no battery
-        print(f"{time_ns} {soil}", flush=True)
+        soil = round(random.uniform(40, 45), 1)  # read your sensor here
+        client.write("greenhouse", {"soil": soil})
+        print(soil, flush=True)
         time.sleep(0.1)

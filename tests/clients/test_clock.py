@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import runpy
 import subprocess
 import sys
 import time
@@ -21,6 +22,7 @@ from raftberry_grpc import Client
 from tests.cli.served_node import served_cluster
 from tests.clients.fake_node import fake_node
 from tests.process.support.nodes import wait_for
+from tests.process.support.sensor_programs import PROGRAMS
 
 SECOND = 10**9
 HOUR = 3_600 * SECOND
@@ -143,6 +145,19 @@ def test_the_sdk_shifts_its_own_times_and_keeps_those_of_the_program(node, machi
     assert node.series == {("pump", "bar"): {NOW - HOUR: 1, NOW - HOUR + 1: 2, NOW: 9, NOW + SECOND: 8}}
     assert node.texts == {("pump", "state"): {NOW: "on"}}
     assert node.calls.count("ListEndpoints") == 1
+
+
+def test_the_manuals_sensor_follows_the_clusters_time(node, monkeypatch, tmp_path):
+    def end_once_stored(*_, **__):
+        wait_for("the first reading", lambda: node.series)
+        raise SystemExit
+
+    monkeypatch.setattr(base, "SPOOL_AFTER_S", 3_600.0)
+    monkeypatch.setattr(sys, "argv", ["sensor.py", node.address])
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(SystemExit):
+        runpy.run_path(str(PROGRAMS / "sensor.py"), {"print": end_once_stored})
+    assert list(node.series["greenhouse", "soil"]) == [NOW]
 
 
 def test_a_synchronised_machine_does_not_ask(node, machine):

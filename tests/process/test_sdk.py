@@ -13,6 +13,7 @@ import pytest
 
 from raftberry_grpc import Client
 from tests.process.support.nodes import READY_TIMEOUT_S, ROOT, Cluster, wait_for
+from tests.process.support.sensor_programs import PROGRAMS, WITH_TIMES
 
 PYTHONS = {"debian": "/usr/bin/python3", "newest": sys.executable}
 
@@ -184,7 +185,7 @@ def test_each_reading_of_the_manuals_sensor_is_stored_once_with_its_time(
     def start(python: str) -> subprocess.Popen[bytes]:
         (tmp_path / python).mkdir(exist_ok=True)
         with (tmp_path / python / "measured").open("a") as output:
-            command = [PYTHONS[python], ROOT / "docs/programs/sensor.py", *nodes]
+            command = [PYTHONS[python], "-c", WITH_TIMES, PROGRAMS / "sensor.py", *nodes]
             sensor = stack.enter_context(
                 subprocess.Popen(command, cwd=tmp_path / python, env=settings, stdout=output)
             )

@@ -21,7 +21,7 @@ from raftberry.v1 import cluster_pb2
 from tests.process.support.client import readings_of
 from tests.process.support.network import SUBNET, form, in_network, make_pi
 from tests.process.support.nodes import ROOT, Node, wait_for
-from tests.process.support.sensor_programs import PROGRAMS
+from tests.process.support.sensor_programs import PROGRAMS, WITH_TIMES
 from tests.system.commands import run
 
 TARGET: Final = "raftberry.internal:7440"
@@ -43,7 +43,7 @@ class Example(Struct, frozen=True):
 
 
 EXAMPLES: Final = {
-    "python": Example("sensor.py", "soil", ("/usr/bin/python3", "-su", "sensor.py")),
+    "python": Example("sensor.py", "soil", ("/usr/bin/python3", "-suc", WITH_TIMES, "sensor.py")),
     "node": Example("write.js", "humidity", ("node", "write.js", *NODES), "Node", survives_a_kill=True),
     "go": Example("main.go", "light", ("./sensor", *NODES), "Go", survives_a_kill=True),
     "cpp": Example("sensor.cpp", "temperature", ("./sensor", TARGET), "C++", survives_a_kill=True),

@@ -10,6 +10,18 @@ PROGRAMS: Final = ROOT / "docs" / "programs"
 READINGS: Final = 5
 """The number of readings that the board's program writes before it ends."""
 
+WITH_TIMES: Final = """
+import runpy, sys, raftberry_client as base
+now, last = base.Clock.now, {}
+def noted(clock):
+    last["time_ns"], _ = made = now(clock)
+    return made
+base.Clock.now = noted
+del sys.argv[0]
+runpy.run_path(sys.argv[0], {"print": lambda value, flush: print(f"{last['time_ns']} {value}", flush=flush)})
+"""
+"""A program for `python -c`. It runs a sensor, and prints before each of its values the time that the SDK gave it."""
+
 
 def program(name: str) -> str:
     """Read a file of docs/programs."""
