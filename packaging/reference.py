@@ -63,8 +63,8 @@ A request holds `Readings` messages in any order, and each message holds reading
 - A reading without a time gets [the cluster's time](cluster.md#the-clusters-time). Such a write counts
   once, through whichever node it is repeated, if it has a `producer_id` and a `sequence` above 0.
 - A machine without a battery starts with a clock that is behind. Until that clock is synchronised, date readings by
-  the cluster's time if that is later. [`ListEndpoints`](#listendpointsrequest) gives it with `with_time`. By HTTP,
-  `GET /readyz` gives it in nanoseconds in the header `X-Raftberry-Time`, unless the node is not sure of it.
+  the cluster's time if that is later. [`ListEndpoints`](#listendpointsrequest) gives it with `with_time`. On the web
+  port, `GET /readyz` gives it in nanoseconds in the header `X-Raftberry-Time`, unless the node is not sure of it.
   `X-Raftberry-Time-Synchronized` says whether it comes from a time server.
 - **Take a new producer id at each start**, such as a name with random digits. A write that reuses a number of the last
   run is refused or taken for a repeat. Such a write is stored only if each of its readings has its own time, and is
