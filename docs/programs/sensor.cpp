@@ -2,6 +2,7 @@
 //   RAFTBERRY_TOKEN=rbt1_… ./sensor [HOST:PORT]
 #include <grpcpp/grpcpp.h>
 
+#include <charconv>
 #include <chrono>
 #include <cstdlib>
 #include <filesystem>
@@ -101,9 +102,11 @@ void Deliver(pb::ReadingService::Stub& client) {
   pb::Readings batch;
   for (std::string line; std::getline(file, line);) {
     int64_t time_ns;
+    std::string text;
     double value;
-    char end;
-    if (std::istringstream fields(line); fields >> time_ns >> value >> end && end == ';') {
+    // Unlike >>, from_chars reads nan and inf.
+    if (std::istringstream(line) >> time_ns >> text && text.back() == ';' &&
+        std::from_chars(&text.front(), &text.back(), value).ec == std::errc()) {
       batch.add_time_unix_nano(time_ns);
       batch.add_value(value);
     }

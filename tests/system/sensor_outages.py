@@ -39,14 +39,15 @@ class Example(Struct, frozen=True):
     metric: str
     command: tuple[str, ...]
     heading: str = ""
-    survives_a_kill: bool = False
+    infinity: str = ""
+    """How it spells that value in waiting.txt. Only a program with that file survives a kill."""
 
 
 EXAMPLES: Final = {
     "python": Example("sensor.py", "soil", ("/usr/bin/python3", "-suc", WITH_TIMES, "sensor.py")),
-    "node": Example("write.js", "humidity", ("node", "write.js", *NODES), "Node", survives_a_kill=True),
-    "go": Example("main.go", "light", ("./sensor", *NODES), "Go", survives_a_kill=True),
-    "cpp": Example("sensor.cpp", "temperature", ("./sensor", TARGET), "C++", survives_a_kill=True),
+    "node": Example("write.js", "humidity", ("node", "write.js", *NODES), "Node", "Infinity"),
+    "go": Example("main.go", "light", ("./sensor", *NODES), "Go", "+Inf"),
+    "cpp": Example("sensor.cpp", "temperature", ("./sensor", TARGET), "C++", "inf"),
 }
 
 
@@ -85,13 +86,16 @@ class Sensor:
             )
 
     def restart_by_force(self) -> None:
-        """Kill a program that keeps its readings in a file, tear a line as a power cut would, and start it again."""
-        if self._example.survives_a_kill:
+        """Kill a program that keeps its readings in a file, add an infinite one and a torn line, and start it again."""
+        if self._example.infinity:
             self._process.kill()
             self._process.wait()
-            with (self._folder / "waiting.txt").open("a") as waiting:
-                waiting.write(f"\n{time.time_ns()} 6")
             self._in_doubt.add(self._printed()[-1])
+            infinite = f"{time.time_ns()} {self._example.infinity}"
+            with (self._folder / "measured").open("a") as measured:
+                measured.write(f"{infinite}\n")
+            with (self._folder / "waiting.txt").open("a") as waiting:
+                waiting.write(f"\n{infinite};\n{time.time_ns()} 6")
             self._start()
 
     def measured(self) -> list[tuple[int, float]]:
