@@ -1,7 +1,7 @@
 """The identity of this machine, which ties a data directory to it.
 
 Invariant: a board with a serial number is recognised under any root file system, and a copy of its SD card in another
-board is not. Without such a number, /etc/machine-id stands for the machine.
+board is not. Without such a number, and in a system container, /etc/machine-id stands for the machine.
 """
 
 from __future__ import annotations
@@ -34,9 +34,11 @@ def machine_id(root: Path = ROOT) -> MachineId:
     if volume := container.volume():
         return MachineId(_hash(*container.volume_identity(volume, _text(root / "proc/cpuinfo"))))
     serial = board_serial(root)
+    # A system container, as of LXC, sees its host's serial number, and so does a copy that runs beside it.
+    is_shared = _is_placeholder(serial) or bool(_text(root / "run/systemd/container"))
     return MachineId(
         system=_hash(_first_text(root, _MACHINE_ID_FILES), serial),
-        board="" if _is_placeholder(serial) else _hash(serial),
+        board="" if is_shared else _hash(serial),
     )
 
 

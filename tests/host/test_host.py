@@ -41,6 +41,17 @@ def test_a_new_root_changes_the_system_but_not_the_board(tmp_path: Path) -> None
     assert one.board == other.board != ""
 
 
+def test_two_system_containers_on_one_board_are_two_machines(tmp_path: Path) -> None:
+    """LXC shows the host's serial number, and gives a container's copy a new machine id."""
+    roots = [make_root(tmp_path / name, machine=name, serial="10000000aaaa") for name in ("abc", "def")]
+    for root in roots:
+        (root / "run/systemd").mkdir(parents=True)
+        (root / "run/systemd/container").write_text("lxc\n")
+    original, copy = map(machine_id, roots)
+    assert original.system != copy.system
+    assert original.board == copy.board == ""
+
+
 @pytest.mark.parametrize(
     "serial", ["", "0", "0000000000000000", "1000000000000000", "ffffffff", "1234567890", "0123456789ABCDEF", "Unknown"]
 )  # fmt: skip
