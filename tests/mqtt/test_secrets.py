@@ -15,6 +15,10 @@ SECRETS = [
     ("meter/settings/pswd", "hunter"),
     ("meter/settings/pswd", "4711"),
     ("meter/wifipassword", '"hunter"'),
+    ("meter/WiFiPass", "hunter"),
+    ("meter/password/value", "hunter"),
+    ("zwave/Door/99/0/userCode/1", {"time": 1, "value": "4711"}),
+    ("lock", {"pin_codes": {"1": 4711}, "unlock_code": 4711}),
     ("meter/MQTTPassword2", "hunter"),
     ("homeassistant/input_text/guest_wifi_password/state", "hunter"),
     ("espresense/rooms/kitchen/known_irks", "hunter4711"),
@@ -88,7 +92,10 @@ async def test_neither_discovery_nor_an_existing_series_stores_a_secret(node) ->
     ("text", "is_stored"),
     [
         *((text, True) for text in ("OB", "OL CHRG", "not_ready", "stand-by", "Bereit für", "चालू", "运行中")),
-        *((text, True) for text in ("21,5", "21.5 °C", "48%", "-3,5\u00a0℃", "12 µg/m³", "4 m3/h", "2 kΩ")),
+        *(
+            (text, True)
+            for text in ("21,5", "21.5 °C", "48%", "45 % RH", "-3,5\u00a0℃", "12 µg/m³", "4 m3/h", "2 kΩ")
+        ),
         *((text, False) for text in ("E04", "Tr0ub4dor-3", "10.0.0.7", "12ab90", "12:30", "7 metres", "a!")),
     ],
 )

@@ -23,8 +23,9 @@ _IDENTIFIER_WORDS: Final = frozenset((
 _SECRET_WORDS: Final = frozenset((
     "accesscode", "accesskey", "accesstoken", "actioncode", "apikey", "apitoken", "appkey", "appskey", "authkey",
     "authtoken", "bindkey", "credentials", "encryptionkey", "irk", "irks", "localkey", "mastercode", "masterpin",
-    "mqttpass", "networkkey", "nwkskey", "passcode", "passkey", "passphrase", "pincode", "privatekey", "psk", "pwd",
-    "secret", "secretkey", "sharedkey", "simpin", "token", "usercode", "userpin", "wifikey", "wifipass",
+    "mqttpass", "networkkey", "nwkskey", "passcode", "passkey", "passphrase", "pincode", "pincodes", "privatekey",
+    "psk", "pwd", "secret", "secretkey", "sharedkey", "simpin", "token", "unlockcode", "usercode", "usercodes",
+    "userpin", "wifikey", "wifipass", "wpakey",
 ))  # fmt: skip
 """The same for a value that gives access. `pin`, `code`, `key` and `pass` alone also name inputs, errors and counts."""
 
@@ -50,5 +51,5 @@ def _is_secret_end(end: str) -> bool:
 
 def _endings(end: str) -> list[str]:
     """Return the last word of a key's end, and its last two words joined, in lower case."""
-    words = _WORD.findall(end)
+    words = _WORD.findall(end.replace("WiFi", "Wifi"))
     return ["".join(words[-count:]).lower() for count in (1, 2)]

@@ -10,14 +10,16 @@ from appliance.mqtt.messages.leaves import VALUE_KEYS, switch_of
 from appliance.state.settings.topic_keys import plain_key
 from appliance.util.url_logins import has_url_login
 
-_STATE: Final = "state"
+_VAGUE_LEVELS: Final = ("state", "value")
 _INDEXES: Final = ".0123456789"
 
 
 def naming_level(topic: str) -> tuple[int, str]:
     """Return the index and the text of the level that says what the single value of a topic is."""
     levels = topic.split("/")
-    index = len(levels) - (2 if len(levels) > 1 and levels[-1].lower() == _STATE else 1)
+    # Z-Wave JS has a lock's codes at userCode/1, userCode/2 and so on.
+    is_vague = levels[-1].lower() in _VAGUE_LEVELS or levels[-1].isdigit()
+    index = len(levels) - (2 if len(levels) > 1 and is_vague else 1)
     return index, levels[index]
 
 

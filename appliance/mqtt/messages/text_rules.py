@@ -20,7 +20,7 @@ _DATE_AND_TIME: Final = re.compile(
 )
 _NOT_FINITE: Final = re.compile(r"\s*+[+-]?(?:nan|inf|infinity|ovf)\s*+", re.IGNORECASE)
 _NEARLY_A_NUMBER: Final = re.compile(
-    r"\s*+[+-]?\d[\d.]*+(?P<comma>,\d[\d.]*+)?\s*+(?P<unit>[^\s\d.,:;_+#-][^\s014-9]{0,4}+)?\s*+"
+    r"\s*+[+-]?\d[\d.]*+(?P<comma>,\d[\d.]*+)?\s*+(?P<unit>[^\s\d.,:;_+#-][^014-9]{0,4}+)?\s*+"
 )
 """A unit has no digit but those of `m2` and `m3`, so that few codes pass for one."""
 
