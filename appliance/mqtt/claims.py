@@ -14,13 +14,14 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance import features, limits
+from appliance.devices.changes.successors import last_successor, successors_in
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.feed_store import ClaimStore
 from appliance.mqtt.messages.item_labels import KnownLabels
 from appliance.mqtt.messages.parsed import ParsedMessage, Value
 from appliance.names.from_tags import sensor_name
 from appliance.names.spelling import kept_name
-from appliance.names.twins import device_twin
+from appliance.names.twins import device_twin, without_device
 from appliance.node.runtime import Node
 from appliance.state.descriptions.claims import NO_CLAIM, Claim
 from appliance.state.descriptions.naming_keys import KEYS_METRIC, claim_with
@@ -58,6 +59,26 @@ class Claims:
         for count, value in enumerate(values, start=1):
             claim = claims.get(value.series)
             placed.append(value._replace(series=self._place(value.series, claim)) if claim else value)
+            if count % ITEMS_PER_STEP == 0:
+                yield
+        return placed
+
+    def past_replaced(self, values: list[Value], claims: dict[Series, Claim]) -> Steps[list[Value]]:
+        """Return the values, with its twin in place of each unclaimed series that the owner has replaced by that twin.
+
+        No alarm watches a replaced series. Its values return there if the topic turns out to be one device's.
+        """
+        state = self._node.state
+        successors: dict[Series, Series] | None = None
+        placed = []
+        for count, value in enumerate(values, start=1):
+            series = self._stored_name(value.series)
+            if series in state.descriptions.changes.retired and value.series not in claims:
+                successors = successors_in(state) if successors is None else successors
+                sensor, metric = last_successor(successors, series)
+                if (without_device(sensor), metric) == series:
+                    value = value._replace(series=(sensor, metric))
+            placed.append(value)
             if count % ITEMS_PER_STEP == 0:
                 yield
         return placed

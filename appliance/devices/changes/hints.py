@@ -11,6 +11,7 @@ from typing import Final
 
 from appliance import limits
 from appliance.devices.changes.conversions import SAME, conversion_between
+from appliance.devices.changes.successors import last_successor, successors_in
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.former import former_layer
 from appliance.devices.renames import renamed_series
@@ -61,14 +62,7 @@ def twin_hints(state: StateMachine, original: Names, twin: str, at: int) -> Iter
     The series' hint about an earlier device gives way, so that passing devices do not displace all other hints. The
     new hint names the last twins too, newest first, which shows whether their identifiers ever return.
     """
-    successors = {
-        own.continuation.old_names: own.continuation.names
-        for own in state.corrections.present.by_names.values()
-        if own.continuation
-    }
-    old = original
-    while old in successors:
-        old = successors[old]
+    old = last_successor(successors_in(state), original)
     hints = _hints(state, DeviceChangeRecord.KIND_REPLACEMENT)
     if any(hint.hardware == twin for hint in hints):
         return
