@@ -1,10 +1,10 @@
-"""Warns of a declaration of MQTT keys that mixes series, or leaves alarms behind at their old names. Loop thread."""
+"""Warns of a declaration of MQTT keys that mixes series, or leaves alarms or a forwarding behind. Loop thread."""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from itertools import accumulate
 from typing import Final, NamedTuple
 
@@ -15,7 +15,6 @@ from appliance.names.roll_ups import is_roll_up
 from appliance.names.twins import without_device
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
-from appliance.state.alarms.rules import Rule
 from appliance.state.descriptions.naming_keys import KEYS_METRIC, NamingKeys
 from appliance.state.settings.topic_keys import TopicKeys, keys_for, plain_key
 from appliance.tsdb.encoding.series_keys import Names
@@ -43,7 +42,7 @@ async def declaration_warnings(node: AnyNode, wanted: TopicKeys) -> list[ChangeW
     first_sensors: dict[str, str] = {}
     series_counts: Counter[str] = Counter()
     mixed: dict[str, set[str]] = {}
-    advice: dict[str, str] = {}
+    advice: dict[str, ChangeWarning] = {}
     async for series in _affected_series(node, wanted):
         topic, keys = series.topic, series.keys
         series_counts[topic] += 1
@@ -55,10 +54,10 @@ async def declaration_warnings(node: AnyNode, wanted: TopicKeys) -> list[ChangeW
         # The keys are not known until the topic's next message, if an earlier release has made the twins.
         if lacking or (has_devices and not declared):
             mixed.setdefault(topic, set()).update(lacking)
-        for alarm in node.state.alarms.rules_watching(series.sensor, series.metric):
-            if alarm.rule.name not in advice and (text := _alarm_advice(alarm.rule, series, declared)):
-                advice[alarm.rule.name] = text
-    warnings = [ChangeWarning(code="alarms_unwatched", text=text) for _, text in sorted(advice.items())]
+        for code, subject, remedy in _left_behind(node.state, series, declared):
+            text = f"{subject} {series.sensor}/{series.metric}, which may get a new name: {remedy}"
+            advice.setdefault(subject, ChangeWarning(code=code, text=text))
+    warnings = [advice[subject] for subject in sorted(advice)]
     return [_mixing_warning(mixed), *warnings] if mixed else warnings
 
 
@@ -122,25 +121,44 @@ def _mixing_warning(mixed: dict[str, set[str]]) -> ChangeWarning:
     )
 
 
-def _alarm_advice(rule: Rule, series: _Affected, declared: set[str]) -> str:
-    """Return the warning for an alarm that may not match a series' new name, or "" if it does."""
-    begin = f"alarm {rule.name} watches {series.sensor}/{series.metric}, which may get a new name"
+def _left_behind(
+    state: StateMachine, series: _Affected, declared: set[str]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the code, the subject and the remedy for each alarm and forwarding that may miss a series' new name."""
     item_keys = set(map(_last_part, series.keys.of_items))
     is_renamed_item = bool(item_keys - declared) or bool(declared and _POSITION.search(series.metric))
-    if is_renamed_item and rule.metric != "*":
-        return f"{begin}: set the alarm again when `raftberry series list` shows that name"
-    parts = list(filter(None, _SEPARATORS.split(series.sensor.removeprefix(series.topic))))
     names_devices = bool(declared - item_keys)
-    # The value of a declared key that the sensor does not show yet may be anything.
-    new_sensor = "/".join([series.topic, *parts, "\0"]) if names_devices else series.topic
-    is_watched = matcher(rule.sensor)
-    if is_watched(new_sensor):
-        return ""
+    for rule in (alarm.rule for alarm in state.alarms.rules_watching(series.sensor, series.metric)):
+        subject = f"alarm {rule.name} watches"
+        if is_renamed_item and rule.metric != "*":
+            yield (
+                "alarms_unwatched",
+                subject,
+                "set the alarm again when `raftberry series list` shows that name",
+            )
+        elif glob := _wider_glob(rule.sensor, series, names_devices=names_devices):
+            command = shell_command("raftberry alarm set", rule.name, join_globs(glob, rule.metric))
+            yield "alarms_unwatched", subject, f"`{command}` watches that name"
+    for receiver in state.settings.forwarding.receivers.values():
+        if not receiver.gets(series.sensor, series.metric):
+            continue
+        options = ["--metric", "*"] if is_renamed_item and receiver.metric != "*" else []
+        if glob := _wider_glob(receiver.sensor, series, names_devices=names_devices):
+            options += ["--sensor", glob]
+        if options:
+            remedy = f"type its `auto-forward on` again, with `{shell_command('', options=options)}`"
+            yield "forwarding_left", f"auto-forward {receiver.name} sends", remedy
+
+
+def _wider_glob(glob: str, series: _Affected, *, names_devices: bool) -> str:
+    """Return the glob of sensors that takes the place of one which may miss a series' new sensor, or else ""."""
+    is_matched = matcher(glob)
     if not names_devices:
-        glob = series.topic
-    elif is_pattern(rule.sensor) or is_watched(series.topic):
-        glob = f"{rule.sensor.removesuffix('*')}*"
-    else:
-        glob = "*".join([series.topic, *parts, ""])
-    command = shell_command("raftberry alarm set", rule.name, join_globs(glob, rule.metric))
-    return f"{begin}: `{command}` watches that name"
+        return "" if is_matched(series.topic) else series.topic
+    parts = list(filter(None, _SEPARATORS.split(series.sensor.removeprefix(series.topic))))
+    # The value of a declared key that the sensor does not show yet may be anything.
+    if is_matched("/".join([series.topic, *parts, "\0"])):
+        return ""
+    if is_pattern(glob) or is_matched(series.topic):
+        return f"{glob.removesuffix('*')}*"
+    return "*".join([series.topic, *parts, ""])

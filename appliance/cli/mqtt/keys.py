@@ -22,7 +22,8 @@ COLUMNS: Final = ("filter", "names", "time")
 
 _RENAMING_WARNING: Final = (
     "warning: the series of these topics may get new names, and the old series then end. Move their alarms and "
-    "panels to the new names, which `raftberry series list` shows after the next messages"
+    "panels to the new names, which `raftberry series list` shows after the next messages. An alarm may keep "
+    "firing for an old series until you delete that series"
 )
 
 
@@ -54,7 +55,12 @@ def _read_keys(connection: Connection, typed: Mapping[str, Any]) -> mqtt_pb2.Top
     help="A key whose value is a part of the name; repeatable.",
 )
 @click.option("--time", metavar="KEY", help="The key that holds the time.  [default: the usual keys]")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask before series are mixed, or alarms lose theirs.")
+@click.option(
+    "--yes",
+    "-y",
+    is_flag=True,
+    help="Do not ask, even if series are mixed or no longer watched.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show the result.")
 @pass_connection
 @output_option
@@ -73,7 +79,7 @@ def set_keys(
 
     If the declaration has no --name, no key names anything. An option that you do not give stays as it is. Series that
     get another name begin again, so move their alarms and panels. `mqtt preview` shows the names. The command asks
-    first if devices or items would share a series, or if an alarm would lose its series.
+    first if devices or items would share a series, or if an alarm or a forwarding would lose its series.
 
     \b
     Examples:
