@@ -159,6 +159,22 @@ def test_a_meter_without_prices_beside_one_with_prices_is_unpriced(tmp_path: Pat
     assert computed(tmp_path, script) == ["", "-€2.00 + 4\u00a0kWh unpriced"]
 
 
+def test_only_meters_of_one_column_share_a_cost_and_each_cost_names_its_meters(tmp_path: Path) -> None:
+    script = """{
+      const day = ["2026-02-01", "2026-02-02"];
+      const [low, high] = ["T1", "T2"].map((title) => charged(day, 2, { title }));
+      const gas = charged(day, 2, { title: "Gas", unit: "m³", base_unit: "m³" });
+      return [[[low, high], true], [[low, high, gas], true], [[low, meter(day, [4])], false]].map(([some, isStacked]) =>
+        totalsOf({ drawn: some.map((answer) => ({ answer })), isStacked, range: [], now: Infinity })
+          .flatMap(({ name, value }) => (value.includes("€") ? `${name} ${value}` : [])));
+    }"""
+    assert computed(tmp_path, script) == [
+        ["Cost €2.00"],
+        ["T1 + T2: cost €2.00", "Gas: cost €2.00"],
+        ["T1: cost €2.00"],
+    ]
+
+
 def test_series_of_one_quantity_get_one_unit(tmp_path: Path) -> None:
     script = """{
       const wh = meter([], [500], { unit: "Wh", unit_size: 1e-3 });

@@ -3,7 +3,7 @@
 import * as format from "../format.js";
 import { cssColour, plainColour } from "../plot.js";
 import { billedOf, billOf, billText, sumOf } from "./costs.js";
-import { grouped, isSold, ofBars, quantityOf } from "./units.js";
+import { columnOf, grouped, isSold, ofBars } from "./units.js";
 
 /**
  * @import { Drawn, Panel } from "./lines.js"
@@ -50,12 +50,6 @@ export function barText({ answer }, place) {
   const text = format.described(counted, ofBars(answer));
   return answer.bars.after_gap.includes(place) ? `${text}, with the gap before` : text;
 }
-
-/**
- * Return a key that the meters of one column share. Those without a unit may count anything, so they share none.
- * @param {Drawn} drawn @param {boolean} isStacked
- */
-const columnOf = ({ answer }, isStacked) => (isStacked && quantityOf(answer)) || answer;
 
 /**
  * Return the stacks that have something to draw. What is sold stacks apart from the rest, and comes after it.

@@ -2,7 +2,7 @@
 
 import * as format from "../format.js";
 import { periodAt } from "./spans.js";
-import { grouped, ofBars, quantityOf } from "./units.js";
+import { columnOf, grouped, ofBars, quantityOf } from "./units.js";
 
 /**
  * @import { ChartAnswer } from "#api"
@@ -84,18 +84,19 @@ export function billOf(answers, now, place) {
 }
 
 /**
- * Return the series of each bill, with its name. Only meters that are added share a bill: of two that stand side by
+ * Return the series of each bill, with its name. Only the meters of one column share a bill: of two that stand side by
  * side, one may also count what the other does.
  * @template {Drawn} T @param {T[]} drawn @param {boolean} isStacked
  */
 export function billedOf(drawn, isStacked) {
-  const keyOf = (/** @type {T} */ { answer }) => (isStacked && answer.bars && quantityOf(answer) ? "added" : answer);
-  const bills = grouped(drawn, keyOf).filter((some) => some.some(({ answer }) => answer.costs));
-  return bills.map((some) => ({
-    name: bills.length > 1 && some.length === 1 ? `${some[0].answer.title}: cost` : "Cost",
-    drawn: some,
-    answers: some.map(({ answer }) => answer),
-  }));
+  const meters = drawn.filter(({ answer }) => answer.bars || answer.costs);
+  const columns = grouped(meters, (each) => columnOf(each, isStacked));
+  return columns.flatMap((some) => {
+    const answers = some.map(({ answer }) => answer);
+    const title = columns.length > 1 ? answers.map(({ title }) => title).join(" + ") : "";
+    const name = title ? `${title}: cost` : "Cost";
+    return answers.some(({ costs }) => costs) ? { title, name, drawn: some, answers } : [];
+  });
 }
 
 /** Return a bill as "€12.30 + 4 kWh unpriced", or "" if it has nothing. @param {Bill} bill */

@@ -104,7 +104,7 @@ function* costColumns(drawn, { isStacked, now }, times, suffix = "") {
     times,
     cells: times.map((_, place) => rounded(amounts[place])),
   });
-  for (const { name, answers } of billedOf(drawn, isStacked)) {
+  for (const { title, name, answers } of billedOf(drawn, isStacked)) {
     const priced = answers.flatMap(({ title, costs }) => (costs ? { title, ...costs } : []));
     for (const own of priced.length > 1 ? priced : [])
       yield column(`${own.title}: cost of the use`, own.currency, own.priced);
@@ -116,7 +116,7 @@ function* costColumns(drawn, { isStacked, now }, times, suffix = "") {
         currency,
         bills.map((bill) => bill.costs[at].amount),
       );
-    const rest = name === "Cost" ? "Unpriced" : `${answers[0].title}: unpriced`;
+    const rest = title ? `${title}: unpriced` : "Unpriced";
     for (const [at, { unit, amount }] of unpriced.entries())
       if (amount)
         yield column(

@@ -29,6 +29,12 @@ export function quantityOf(answer) {
   return unit === "m³" && answer.class === "gas" ? "gas" : unit;
 }
 
+/**
+ * Return a key that the bars of one column share. Meters without a unit may count anything, so they share none.
+ * @param {{ answer: ChartAnswer }} drawn @param {boolean} isStacked
+ */
+export const columnOf = ({ answer }, isStacked) => (isStacked && answer.bars && quantityOf(answer)) || answer;
+
 /** Return the items in groups of equal keys. @template T @param {T[]} items @param {(item: T) => unknown} keyOf */
 export const grouped = (items, keyOf) =>
   [...new Set(items.map(keyOf))].map((key) => items.filter((item) => keyOf(item) === key));
