@@ -217,9 +217,9 @@ class SeriesQuery:
     def _rolled_streams(self) -> list[Results]:
         """Return the results that go on with whole windows of roll-ups.
 
-        Totals get a pass of their own, and so do deviations, because fewer windows may have them. What a later pass
-        lacks or estimates, these do too, so only the first pass reports, or each of the two its own part. None does if
-        the query has lost all dropped readings anyway.
+        Totals get a pass of their own, and so do deviations, because fewer windows may have them. Only the first pass
+        reports, and none if the query has lost all dropped readings anyway. Outside a chart, totals report only their
+        estimates if a pass follows: that one also needs their statistics, and reports what either lacks.
         First and last values get a pass each, whose losses `_lost_to_readings` has found. Where a chart's window has
         no last value, that of a meter is its maximum, and for other series the mean stands in.
         """
@@ -231,9 +231,10 @@ class SeriesQuery:
         totals = tuple(kind for kind in exact if kind in _TOTALS)
         others = tuple(kind for kind in exact if kind not in (*deviations, *totals))
         groups = [group for group in (totals, deviations, others, *ends) if group]
+        after_totals = (deviations or others) if totals and not self.spec.as_chart else ()
 
         def caveats_of(group: Group, report: Report) -> Caveats | None:
-            if totals and deviations and not self.spec.as_chart and group in (totals, deviations):
+            if after_totals and group in (totals, after_totals):
                 return report.caveats.only(Reason.ESTIMATED if group is totals else Reason.DROPPED)
             return report.caveats if group is groups[0] else None
 
@@ -241,7 +242,8 @@ class SeriesQuery:
             caveats = (caveats_of(group, report) if self._all_go_on else None) or Caveats(first, last, 0)
             lost = Lost(self.grid)
             if group not in ends:
-                statistics = {name for kind in group for name in ROLLED_STATISTICS[kind]}
+                kinds = group + totals if group is after_totals else group
+                statistics = {name for kind in kinds for name in ROLLED_STATISTICS[kind]}
                 source = self._exact if group is totals else rolled
                 pieces = source.between(first, last, statistics, caveats, lost, takes_shares=group is totals)
             elif group[0] in self.spec.from_readings:

@@ -550,6 +550,16 @@ async def test_shares_are_called_estimates_and_change_no_other_aggregate(node, o
     assert cells[1:4] + cells[5:] == [95.5, 3, 284.5, 92.5, 3, 276.5]
 
 
+@pytest.mark.parametrize("figure", ["max", "mean"])
+async def test_a_count_and_a_maximum_report_what_either_lacks(node, figure: str) -> None:
+    await store_hours(node)
+    await roll_up(node, "a", replace(POLICY, roll_ups=POLICY.roll_ups[1:]))
+    await drop(node, "a", "m", BEGIN + DAY_NS)
+    await drop(node, "a", f"m@1h.{figure}", BEGIN + HOUR_NS)
+    spec = replace(ALL, aggregations=(Aggregation.MAX, Aggregation.COUNT), step_ns=HOUR_NS, start=BEGIN)
+    assert ask(node, spec)[1] == [("a", Reason.DROPPED, BEGIN, BEGIN + HOUR_NS)]
+
+
 @pytest.mark.parametrize(
     ("condition", "counts"),
     [
