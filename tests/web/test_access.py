@@ -158,7 +158,7 @@ async def test_the_ca_certificate_is_public(node, pem: bytes, status: int) -> No
 async def test_every_route_that_takes_a_change_is_known(node) -> None:
     """A new one needs a decision about who may use it, and a place in OWNER_ROUTES. InfluxDB's name no methods."""
     changing = {route.path for route in routes_of(node) if (route.methods or set()) - {"GET", "HEAD"}}
-    assert changing == {"/api/v1/session", "/api/v1/call/{service}/{method}"}
+    assert changing == {"/api/v1/session", "/api/v1/call/{service}/{method}", "/api/v1/support-bundle"}
 
 
 async def test_a_node_that_stands_by_says_so_in_place_of_asking_for_a_login() -> None:
