@@ -16,8 +16,8 @@ from tests.process.support.nodes import Cluster, Command, Node, free_address, wa
 
 JOURNAL = "2026-11-27T00:00:00+0000 pi-1 raftberry[93]: "
 PARTS = {
-    "alarm-history.json", "arrivals.json", "configuration.toml", "findings.json", "log.txt", "machine.txt",
-    "members.json", "mounts.txt", "sensors.json", "settings.sh", "status.json",
+    "alarm-history.json", "arrivals.json", "configuration.toml", "findings.json", "forwarding.json", "log.txt",
+    "machine.txt", "members.json", "mounts.txt", "problems.txt", "sensors.json", "settings.sh", "status.json",
 }  # fmt: skip
 
 
@@ -80,6 +80,11 @@ def test_an_owner_downloads_the_settings_and_the_history_without_their_secrets(
         call(page, "MqttService/SetMqttUsers", users=[{"user": {"name": "plug"}, "password": "hushhushhush"}])
         assert page.post("/write", content="boiler temperature=95").status_code == 204
         assert page.post("/write?u=eve&p=hush-login", content=f"unreadable {token}").status_code >= 400
+        for line in (
+            "ping,url=http://admin:hush-tag@cam/a ms=1",
+            "ping,url=rtsp://admin:hush-refused@cam ms=nan",
+        ):
+            page.post("/write", content=line)
         wait_for(
             "a failed message", lambda: "waits (" in node.command("alarm", "history", "-o", "json").stdout
         )
@@ -92,6 +97,8 @@ def test_an_owner_downloads_the_settings_and_the_history_without_their_secrets(
     assert json.loads(parts["sensors.json"])["cellar"] == "2026-03-01T10:00:00Z"
     assert [one["alarm"] for one in json.loads(parts["alarm-history.json"])["episodes"]] == ["hot"]
     assert '"reason": "unreadable"' in parts["arrivals.json"]
+    assert "url=http://[removed]@cam/a" in json.loads(parts["sensors.json"])
+    assert [each["name"] for each in json.loads(parts["forwarding.json"])["receivers"]] == ["centre"]
     assert "became_leader" in parts["log.txt"]
     assert f"address = '{node.web_address}'" in parts["configuration.toml"]
     everything = "\n".join(parts.values())
@@ -110,6 +117,7 @@ def test_a_node_without_a_majority_gives_what_it_knows_alone(tmp_path: Path) -> 
     parts = parts_of((tmp_path / "a.tar.gz").read_bytes())
     assert json.loads(parts["sensors.json"]) == {"cellar": "2026-03-01T10:00:00Z"}
     assert json.loads(parts["status.json"])["name"] == "n1"
+    assert "n2" in parts["problems.txt"]
     assert parts["settings.sh"].startswith("not available: ")
 
 

@@ -22,6 +22,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from appliance import __version__
+from appliance.cli.cluster import survey
 from appliance.cli.output import Row
 from appliance.cli.settings import settings_script
 from appliance.errors import RaftberryError
@@ -30,7 +31,14 @@ from appliance.host.journald import RECENT_LINES
 from appliance.limits import ALARM_EVENTS_MAX
 from appliance.node.access.lock_tokens import PREFIX as LOCK_PREFIX
 from appliance.node.access.tokens import INVITE_PREFIX, SECRET_PREFIX, TOKEN_PREFIX
-from appliance.rpc.methods import GET_STATUS, LIST_ALARMS, LIST_ARRIVALS, LIST_MEMBERS, LIST_SERIES
+from appliance.rpc.methods import (
+    GET_AUTO_FORWARD,
+    GET_STATUS,
+    LIST_ALARMS,
+    LIST_ARRIVALS,
+    LIST_MEMBERS,
+    LIST_SERIES,
+)
 from appliance.times.text import format_time
 from raftberry.v1 import alarm_pb2, reading_pb2
 from raftberry_grpc.connection import Connection
@@ -41,6 +49,8 @@ RUNTIME_JOURNALS: Final = Path("/run/log/journal")
 _SECRET: Final = re.compile(
     rf"(?:{TOKEN_PREFIX}|{INVITE_PREFIX}|{SECRET_PREFIX}|{LOCK_PREFIX}|(?i:bearer )"
     r"|raftberry_session=|(?:raftberry_|#)login=|page_key=)[\w\-.=]+"
+    # Telegraf tags a reading with the URL that it has asked, which then is in the sensor's name.
+    r"|(?<=://)[^\s/@:]*+:[^\s\"]{1,128}(?=@)"
     r"|-----BEGIN [^-]+-----.*?-----END [^-]+-----"
     # The end of a private key whose first lines are missing from the log. A checksum in hex does not match.
     r"|(?<![A-Za-z0-9+/])(?![0-9a-f]{64})[A-Za-z0-9+/]{64}(?![A-Za-z0-9+/])"
@@ -63,6 +73,8 @@ def write_bundle(
     }
     fetchers: dict[str, Callable[[], str]] = {
         "status.json": lambda: _json(connection.call(GET_STATUS, GET_STATUS.request())),
+        "problems.txt": lambda: "".join(f"{line}\n" for line in survey.alarms(survey.ask_all(connection))),
+        "forwarding.json": lambda: _json(connection.call(GET_AUTO_FORWARD, GET_AUTO_FORWARD.request())),
         "members.json": lambda: _json(connection.call(LIST_MEMBERS, LIST_MEMBERS.request())),
         "arrivals.json": lambda: _json(connection.call(LIST_ARRIVALS, LIST_ARRIVALS.request())),
         "settings.sh": lambda: settings_script(connection),
