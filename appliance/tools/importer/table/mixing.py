@@ -74,11 +74,16 @@ TURN_VALUE_COLUMNS: Final = 16
 """The most texts that take turns, the rows at each end of a table's time that are examined for them, and the columns of
 numbers. They bound time and memory."""
 
-TURNS_MIN: Final = 5
 FAR_MORE: Final = 4
-FOLLOWING_SHARE: Final = 0.85
-"""Numbers follow a text if, in this share of at least TURNS_MIN turns, they are FAR_MORE times as far from the row
-before as from the text's own last row. One turn in seven is so by chance."""
+"""A number follows its text if it is this many times as far from the row before as from the text's own last row. One
+turn in seven is so by chance."""
+
+LEAD: Final = 3
+"""A text names a sensor if the rows that speak for that outnumber its other rows by this many, or by twice as many if
+it has no pace: the few rows of a rare wind direction may stand apart by chance."""
+
+NEARBY_ROWS: Final = 3
+"""How many rows of each other text, before a row and after it, its number must stay apart from."""
 
 SWITCHING_SHARE: Final = 0.3
 """Two sensors that report at random times change the text in up to half of the rows. A state mostly lasts longer."""
@@ -419,24 +424,43 @@ def _followed_texts(
     own_gaps = np.where(own >= 0, times.astype(np.float64) - times[own], np.nan)
     # The names of days and months return too, and numbers may follow them.
     turns = turns[(gaps[turns] < 20 * HOUR_NS) | (own_gaps[turns] < 6 * DAY_NS)]
-    if len(turns) < TURNS_MIN:
-        return None
-    # Sensors keep a pace each, report independently, or are read in rounds. A state or a wind direction is logged at
-    # one pace whatever its text, or whenever it changes.
-    keep_pace = _are_mostly_alike(own_gaps[turns], own_gaps[own[turns]])
-    are_rounds = 3 * np.sum(gaps[turns] < ROUND_SHARE * own_gaps[turns]) > len(turns)
-    are_independent = has_repeats and not _are_mostly_alike(gaps[rows], gaps[rows - 1])
-    if not (keep_pace or (len(turns) >= SWITCHING_SHARE * len(rows) and (are_rounds or are_independent))):
-        return None
     with np.errstate(over="ignore"):
-        from_before, from_own = (np.abs(numbers[turns] - numbers[other]) for other in (turns - 1, own[turns]))
-        follows = from_before > FAR_MORE * from_own
-    counts = np.bincount(texts[turns])
-    is_followed = (counts >= TURNS_MIN) & (np.bincount(texts[turns], follows) >= FOLLOWING_SHARE * counts)
-    for row in turns[follows & is_followed[texts[turns]]][:1]:
+        far = FAR_MORE * np.abs(numbers[turns] - numbers[own[turns]])
+        follows = np.abs(numbers[turns] - numbers[turns - 1]) > far
+
+    def by_text(counted: NDArray[np.intp]) -> NDArray[np.intp]:
+        return np.bincount(texts[counted], minlength=TURN_TEXTS_MAX)
+
+    # A sensor keeps its own pace, or is read in rounds. A state lasts for several rows, or is logged when it changes.
+    change_of_pace = np.abs(own_gaps[turns] - own_gaps[own[turns]]) / np.maximum(own_gaps[turns], 1)
+    never_breaks_pace = by_text(turns[change_of_pace > PACE_TOLERANCE]) == 0
+    keeps_pace = (change_of_pace <= PACE_TOLERANCE) | never_breaks_pace[texts[turns]]
+    are_rounds = 3 * np.sum(gaps[turns] < ROUND_SHARE * own_gaps[turns]) > len(turns)
+    is_sensor = 2 * by_text(turns[follows & (keeps_pace | are_rounds)]) >= by_text(turns) + LEAD
+    # The number of a tariff, an error or a vane's position is fixed.
+    varies = by_text(turns[far > 0]) > 0
+    if len(turns) < SWITCHING_SHARE * len(rows):
+        is_sensor &= varies
+    elif has_repeats:
+        # Sensors without a pace stay apart from all others, while wind directions divide one range among them. If all
+        # rows have one pace, a text that mostly repeats is a state.
+        apart = turns[_distances_to_other_texts(texts, numbers, turns) > far]
+        is_steady = 2 * np.sum(np.abs(gaps[rows] - gaps[rows - 1]) <= PACE_TOLERANCE * gaps[rows]) > len(rows)
+        is_sensor |= varies & (2 * by_text(apart) >= by_text(rows if is_steady else turns) + 2 * LEAD)
+    for row in turns[follows & is_sensor[texts[turns]]][:1]:
         return int(texts[row - 1]), int(texts[row])
     return None
 
 
-def _are_mostly_alike(gaps: NDArray[np.float64], earlier_gaps: NDArray[np.float64]) -> bool:
-    return bool(2 * np.sum(np.abs(gaps - earlier_gaps) <= PACE_TOLERANCE * gaps) > len(gaps))
+def _distances_to_other_texts(
+    texts: NDArray[np.intp], numbers: NDArray[np.float64], rows: NDArray[np.intp]
+) -> NDArray[np.float64]:
+    """Return, for each of `rows`, the least distance from its number to those of the nearby rows of other texts."""
+    distances = np.full(len(rows), np.inf)
+    for text in np.unique(texts):
+        of_text = np.flatnonzero(texts == text)
+        places = np.searchsorted(of_text, rows) + np.arange(-NEARBY_ROWS, NEARBY_ROWS)[:, None]
+        with np.errstate(over="ignore"):
+            least = np.abs(numbers[of_text.take(places, mode="clip")] - numbers[rows]).min(axis=0)
+        np.minimum(distances, least, out=distances, where=texts[rows] != text)
+    return distances

@@ -41,7 +41,21 @@ def two_paces(random, count=300):
     ]
 
 
-SENSORS = {
+def plugs(random):
+    loads = {"Truhe": lambda step: 1 + 80 * (step // 30 % 2), "TV": lambda step: 2 + 120 * (step // 100 % 2)}
+    return [
+        (60 * step, text, random.gauss(loads[text](step), 0.3)) for step, text in in_turn(loads, range(600))
+    ]
+
+
+def at_levels(random, levels, noise, texts, times=None):
+    times = times or range(0, 60 * len(texts), 60)
+    return [(time, text, random.gauss(levels[text], noise)) for time, text in zip(times, texts, strict=True)]
+
+
+PROBES = {"28-a": -18, "28-b": 21, "28-c": 55, "28-d": 35, "28-e": 4}
+
+VISITS = {
     "in turn": lambda random: in_turn(["Truhe", "Küche"], range(0, 6_000, 60)),
     "newest first": lambda random: in_turn(["Truhe", "Küche"], range(6_000, 0, -60)),
     "one among like ones": lambda random: in_turn(LEVELS, range(0, 12_000, 60)),
@@ -54,14 +68,31 @@ SENSORS = {
         ["Truhe", "Küche"],
         [time + wait for time in irregular(random, 20, DAY, 30 * DAY) for wait in (0, 120)],
     ),
+    "every tenth row": lambda random: in_turn(["Truhe"] + ["Küche"] * 9, range(0, 36_000, 60)),
+    "eight rows": lambda random: in_turn(["Truhe", "Küche"], range(0, 480, 60)),
+}
+SENSORS = {
+    **{kind: lambda random, kind=kind: measured(random, VISITS[kind](random)) for kind in VISITS},
+    "in any order": lambda random: at_levels(random, PROBES, 0.2, random.choices(list(PROBES), k=500)),
+    "rooms that warm up together": lambda random: [
+        (time, text, value + time / 5_000)
+        for time, text, value in at_levels(
+            random,
+            {"Flur": 15, "Bad": 18},
+            0.1,
+            random.choices(["Flur", "Bad"], k=300),
+            irregular(random, 300),
+        )
+    ],
+    "close rooms": lambda random: at_levels(random, {"Flur": 21, "Bad": 22}, 0.15, ["Flur", "Bad"] * 150),
+    "plugs with standby": plugs,
 }
 
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("kind", SENSORS)
 def test_sensors_that_take_turns_are_not_mixed(tmp_path, kind, seed):
-    random = Random(seed)
-    rows = measured(random, SENSORS[kind](random))
+    rows = SENSORS[kind](Random(seed))
     with pytest.raises(
         FileRefused, match=r"(?s)take turns in column 'Messstelle'.*--sensor-column Messstelle"
     ):
@@ -84,6 +115,26 @@ ONE_DEVICE = {
         (DAY * step, WEEK[step % 7], 10 * (step % 7) + random.random()) for step in range(90)
     ],
     "wind directions with their degrees": wind,
+    "a prevailing wind": lambda random: [
+        (600 * step, WINDS[round(value / 45) % 8], value)
+        for step, value in enumerate(int(random.gauss(0, 50)) % 360 for _ in range(500))
+    ],
+    "wind at irregular times": lambda random: [
+        (time, *row[1:]) for time, row in zip(irregular(random, 300), wind(random), strict=True)
+    ],
+    "a vane with eight positions": lambda random: [
+        (time, text, value // 45 * 45) for time, text, value in ONE_DEVICE["wind at irregular times"](random)
+    ],
+    "a compressor that follows demand": lambda random: at_levels(
+        random, {"load": 6.5, "unload": 7.5}, 0.03, ["load", "unload"] * 100, irregular(random, 200, 30)
+    ),
+    "errors with a fixed number": lambda random: [
+        (60 * step, *(("ERR", -127) if random.random() < 0.2 else ("OK", random.gauss(21, 0.1))))
+        for step in range(500)
+    ],
+    "a tariff for one hour a day": lambda random: at_levels(
+        random, {"peak": 0.4, "base": 0.1}, 0, (["peak"] + ["base"] * 23) * 20, range(0, 20 * DAY, 3_600)
+    ),
     "lasting states": lambda random: heater(random, ["heat"] * 3 + ["idle"] * 9, range(0, 18_000, 60)),
     "changes of a state": lambda random: heater(random, ["heat", "idle"], irregular(random, 100, 60, 3_000)),
     "a timer's switch": lambda random: heater(random, ["on", "off"], range(0, 6_000, 60)),
@@ -101,6 +152,12 @@ ONE_DEVICE = {
 def test_the_texts_of_one_device_are_left_out(tmp_path, kind, seed):
     rows = ONE_DEVICE[kind](Random(seed))
     assert len(read(tmp_path, table(rows))["logger", "t"]) == len(rows)
+
+
+def test_states_that_alternate_by_the_clock_look_like_two_sensors(tmp_path):
+    rows = at_levels(Random(0), {"load": 6.5, "unload": 7.5}, 0.03, ["load", "unload"] * 100)
+    with pytest.raises(FileRefused, match="--leave-out Messstelle"):
+        read(tmp_path, table(rows))
 
 
 @pytest.mark.parametrize("is_late", [False, True])
