@@ -277,10 +277,12 @@ def describe_outcome(
             "stored values as an export shows them: corrected, or with times cut to the millisecond"
         )
     if counts.converted_back:
-        yield (
-            f"  {counted(counts.converted_back, 'reading was', 'readings were')} converted back, because the file has "
-            "the values that a correction makes of them"
+        reason = (
+            "because the file has the values that a correction makes of them"
+            if counts.is_conversion_inferred
+            else "as --no-raw asks"
         )
+        yield f"  {counted(counts.converted_back, 'reading was', 'readings were')} converted back, {reason}"
     if counts.differing and keeps_stored:
         yield (
             f"  {counted(counts.differing, 'reading was', 'readings were')} not written, because the cluster has "
