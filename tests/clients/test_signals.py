@@ -265,6 +265,55 @@ IMPORTS = {
         """,
         (-signal.SIGTERM, "", None),
     ),
+    "no client, and a call in C that does not return": (
+        """
+        import ctypes, os, raftberry_grpc, sqlite3
+        database = sqlite3.connect(":memory:")
+        # The query sends the signal itself, and no Python code runs before it ends the process with status 3.
+        library = ctypes.CDLL(None)
+        database.create_function("kill", 2, library.kill)
+        database.create_function("quit", 1, os._exit)
+        database.execute("select quit(3 + kill(?, ?))", (os.getpid(), int(signal.SIGTERM)))
+        """,
+        (-signal.SIGTERM, "", None),
+    ),
+    "a signal that is ignored after the import, and a client in a thread": (
+        """
+        import raftberry_client
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        make = lambda: raftberry_client.Writer("http://127.0.0.1:1", spool=None)
+        (thread := threading.Thread(target=make)).start()
+        thread.join()
+        ignored = next(line for line in open("/proc/self/status") if line.startswith("SigIgn"))
+        print(int(ignored.split()[1], 16) >> signal.SIGHUP - 1 & 1)
+        """,
+        (0, "1\n", None),
+    ),
+    "a handler in C, and a client in a thread": (
+        """
+        import faulthandler, os
+        faulthandler.register(signal.SIGHUP, open(os.devnull, "w"))
+        import raftberry_client
+        faulthandler.register(signal.SIGTERM, open(os.devnull, "w"))
+        make = lambda: globals().update(writer=raftberry_client.Writer("http://127.0.0.1:1", spool=None))
+        (thread := threading.Thread(target=make)).start()
+        thread.join()
+        signal.raise_signal(signal.SIGHUP)
+        signal.raise_signal(signal.SIGTERM)
+        """,
+        (0, "", None),
+    ),
+    "a Python without ctypes": (
+        """
+        sys.modules["ctypes"] = None
+        import raftberry_client
+        print(signal.getsignal(signal.SIGTERM).name)
+        writer = raftberry_client.Writer("http://127.0.0.1:1", spool=sys.argv[1])
+        writer.write("door", {"open": 1})
+        signal.raise_signal(signal.SIGTERM)
+        """,
+        (-signal.SIGTERM, "SIG_DFL\n", 1),
+    ),
     "own handlers": (
         """
         signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -6,13 +6,14 @@ import _thread
 import atexit
 import contextlib
 import enum
+import functools
 import math
 import os
 import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import Protocol
 
@@ -62,13 +63,18 @@ class ProcessHooks:
         self._signalled_s = math.inf
         self._phase = _Phase.RUNNING
         self._is_deferring = False
+        self._dormant: dict[int, Callable[[], None]] = {}
+        """The signals whose handler only Python knows yet, each with the function that gives it to the system."""
+
         atexit.register(self._at_exit)
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._disown_all)
         # The first client may be made in another thread, or while a server such as uvicorn has its own handler, which
         # passes the signal on to the earlier one. Raftberry's node and commands import this file too.
         if not hasattr(sys, "raftberry_handles_signals") and not _may_be_pool_worker():
-            self._close_on_signals()
+            # Without ctypes, or outside the main thread, the handler comes with the first client.
+            with contextlib.suppress(ImportError, AttributeError, OSError, ValueError):
+                self._register_dormant()
 
     @property
     def is_signalled(self) -> bool:
@@ -151,13 +157,36 @@ class ProcessHooks:
         if is_child and all(thread.name != name for thread in threading.enumerate()):
             threading.Thread(target=close_last, name=name, daemon=False).start()
 
+    def _register_dormant(self) -> None:
+        """Register the handler with Python, which only the main thread may do, but keep the system's default action.
+
+        A handler in Python waits for the end of a long call in C, and a program without a client has to end at once.
+        """
+        import ctypes  # noqa: PLC0415
+
+        address, integer = ctypes.c_void_p, ctypes.c_int
+        get_action = ctypes.PYFUNCTYPE(address, integer)(("PyOS_getsig", ctypes.pythonapi))
+        set_action = ctypes.PYFUNCTYPE(address, integer, address)(("PyOS_setsig", ctypes.pythonapi))
+
+        def activate(number: int, action: int) -> None:
+            # SIG_DFL is the null pointer. A library in C may have taken the signal meanwhile.
+            if not get_action(number):
+                set_action(number, action)
+
+        for number in _ENDING_SIGNALS:
+            if signal.getsignal(number) == signal.SIG_DFL and not get_action(number):
+                signal.signal(number, self._on_signal)
+                self._dormant[number] = functools.partial(activate, number, set_action(number, None))
+
     def _close_on_signals(self) -> None:
         """End in order when systemd stops the program or its terminal hangs up. Keep its handlers and nohup."""
-        if threading.current_thread() is not threading.main_thread():
-            return
+        is_main = threading.current_thread() is threading.main_thread()
         for number in _ENDING_SIGNALS:
-            if signal.getsignal(number) == signal.SIG_DFL:
+            handler, activate = signal.getsignal(number), self._dormant.pop(number, None)
+            if is_main and (handler == signal.SIG_DFL or (activate and handler == self._on_signal)):
                 signal.signal(number, self._on_signal)
+            elif activate and handler == self._on_signal:
+                activate()
 
     def _on_signal(self, number: int, _frame: FrameType | None) -> None:
         if os.getpid() != self._pid or not (self._outboxes or self.is_signalled):
