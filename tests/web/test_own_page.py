@@ -73,7 +73,7 @@ def test_the_page_follows_a_value_through_the_death_of_its_node(tmp_path) -> Non
 
         page = context.new_page()
         requests = []
-        page.on("request", lambda request: requests.append((request.url, request.headers)))
+        page.on("request", lambda request: requests.append(request.url))
         page.goto(f"http://localhost:{port}/")
         table, values = page.locator("table"), page.locator("td:nth-child(3)")
         expect(values).to_have_text(["20.5"])
@@ -82,16 +82,27 @@ def test_the_page_follows_a_value_through_the_death_of_its_node(tmp_path) -> Non
         expect(values).to_have_text(["21.5"])
 
         def watched():
-            return next(node for node in cluster if node.web_address in requests[-1][0])
+            return next(node for node in cluster if node.web_address in requests[-1])
+
+        ahead = "2099-01-01T00:00:00Z"
+        first.command("write", "hall", "<b>warmth", "99", "--time", ahead)
+        expect(values).to_have_text(["99"])
+        first.command("write", "hall", "<b>warmth", "21.7")
+        expect(values).to_have_text(["21.7"])
+        first.command("write", "hall", "<b>warmth", "98", "--time", "2099-01-02T00:00:00Z")
+        first.command("write", "hall", "gone", "1")
+        expect(values).to_have_text(["98", "1"])
+        first.command("series", "delete", "hall", "<b>warmth", "--start", ahead, "--yes")
+        first.command("series", "delete", "hall", "gone", "--yes")
 
         dead = watched()
         dead.kill()
+        expect(values).to_have_text(["21.7"])
         survivor, _ = cluster.others(dead)
         survivor.command("write", "hall", "<b>warmth", "22.5")
         survivor.command("write", "hall", "<b>warmth", "3", "--time", "2024-01-01T00:00:00Z")
         survivor.command("write", "hall", "light", "7")
         expect(values).to_have_text(["22.5", "7"])
-        assert requests[-1][1]["last-event-id"].isdigit()
 
         # As in a power cut, the connection stays open. The last node has no majority.
         hanging = watched()
@@ -101,4 +112,10 @@ def test_the_page_follows_a_value_through_the_death_of_its_node(tmp_path) -> Non
         dead.command("write", "hall", "light", "8")
         expect(values).to_have_text(["22.5", "8"])
         expect(table).not_to_have_class("stale")
+
+        dead.command("token", "revoke", "kiosk")
+        hanging.signal(signal.SIGCONT)
+        with page.expect_response(lambda answer: answer.status == 401, timeout=4 * WAIT_MS):
+            page.reload()
+        expect(page.locator("#problem")).to_have_text(re.compile(r"^https://\S+: [^{}]*token[^{}]*$"))
         assert not any("Traceback" in node.log for node in (first, second, third))

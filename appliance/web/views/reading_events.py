@@ -31,7 +31,7 @@ CACHE_BYTES_MAX: Final = 4 * MIB
 
 
 class _Event(Struct, gc=False):
-    """The data of an event. It is a row of /api/v1/readings."""
+    """The data of an event. It is a row of /api/v1/readings, without `value_type`."""
 
     time: str
     sensor: str
