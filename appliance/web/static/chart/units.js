@@ -72,7 +72,7 @@ function scaled(answer, factor) {
     opening: opening && [opening[0], scale(opening[1])],
     limits: answer.limits.map((alarm) => ({ ...alarm, above: scale(alarm.above), below: scale(alarm.below) })),
     ...(!isPower(answer) && {
-      bars: bars && { ...bars, counted: bars.counted.map(scale) },
+      bars: bars && { ...bars, counted: bars.counted.map(scale), mean: scale(bars.mean) },
       costs: costs && { ...costs, unpriced: costs.unpriced.map(scale) },
     }),
   };
