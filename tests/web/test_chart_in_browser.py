@@ -33,11 +33,20 @@ def readings(tour):
         figures = {"min": 1, "mean": 2, "max": 99 if hour == 1 else 3, "count": "60i"}
         time = BEGIN_S + hour * HOUR_S
         lines += [f"level@1h.{name},sensor=tank value={value} {time}" for name, value in figures.items()]
+        figures = {
+            "min": 5,
+            "mean": 1002.5 if hour == 1 else 5,
+            "max": 2000 if hour == 1 else 5,
+            "count": "60i",
+        }
+        lines += [f"power@1h.{name},sensor=oven value={value} {time}" for name, value in figures.items()]
+    lines += [f"power,sensor=oven value=5 {BEGIN_S + 8 * HOUR_S + at * 60}" for at in range(60)]
+    lines += [f"energy,sensor=lamp value={at * 100} {BEGIN_S + at * 600}" for at in range(600)]
     assert write(tour, "\n".join(lines)) == 204
-    for sensor in ("house", "plug"):
-        tour.command(
-            "price", "set", sensor, "energy_kwh_total", "--from=2020-01-01", "--price=0.5", "--currency=EUR"
-        )
+    tour.command("series", "set", "oven", "power", "--unit=W")
+    tour.command("series", "set", "lamp", "energy", "--unit=Wh", "--kind=meter")
+    for name in (*METERS, "lamp\nenergy"):
+        tour.command("price", "set", *name.split(), "--from=2020-01-01", "--price=0.5", "--currency=EUR")
 
 
 def span(first_hour: float, last_hour: float) -> dict[str, int]:
@@ -69,6 +78,18 @@ def test_meters_side_by_side_have_a_cost_each_and_a_sum_only_when_added_up(page)
     assert costs_in_file(page) == [30, 15, 45]
 
 
+def test_a_meter_in_wh_beside_one_in_kwh_has_all_figures_in_kwh(page):
+    go(page, route(METERS[0], "lamp\nenergy", **span(2, 12), days=1))
+    expect(page.locator(".series-card dd").filter(has_text=re.compile("Wh|€"))).to_contain_text(
+        [re.compile(f"^{text}") for text in (r"6\skWh", r"€3\.00", r"0\.6\skWh", r"0\.6\skWh", r"7\.2\skWh")]
+    )
+    assert costs_in_file(page) == pytest.approx([30, 3])
+    assert [cells for name, cells in downloaded(page).items() if "(kWh)" in name] == [
+        ["6"] * 10,
+        ["0.6"] * 10,
+    ]
+
+
 def test_a_span_too_short_for_bars_has_its_costs(page):
     go(page, route(*METERS, **span(2, 3)))
     expect(page.locator(".totals")).to_contain_text(re.compile(r"cost€3\.00.*cost€1\.50$"))
@@ -82,6 +103,15 @@ def test_a_span_that_cuts_a_roll_up_has_one_maximum_and_marks_it_as_an_estimate(
     expect(page.locator(".chart-note")).to_contain_text("the span cuts a roll-up")
     *_, maxima, notes = downloaded(page).values()
     assert (set(maxima), notes) == ({"3"}, ["estimated"])
+
+
+@pytest.mark.parametrize("look", ["line", "hour"])
+def test_a_mean_with_the_share_of_a_cut_roll_up_is_marked_and_below_the_maximum(page, look):
+    go(page, route("oven\npower", **span(1 + 40 / 60, 5), days=1) + f"&as={look}")
+    figures = page.locator(".series-card dl")
+    expect(figures).to_contain_text(re.compile(r"Mean\s*104\.8\sW⚠\sEstimated"))
+    if look == "line":
+        expect(figures).to_contain_text(re.compile(r"Maximum\s*2,000\sW⚠\sEstimated"))
 
 
 def test_a_typed_span_shows_its_times_and_survives_other_bars_and_a_save(page):

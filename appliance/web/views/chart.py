@@ -62,6 +62,9 @@ WINDOWED: Final = (Aggregation.MIN, Aggregation.MEAN, Aggregation.MAX, Aggregati
 
 FIGURES: Final = (Aggregation.MIN, Aggregation.MAX, Aggregation.LAST)
 
+ROUNDING_SHARE: Final = 1e-9
+"""Rounding moves a mean by less than this share of it."""
+
 SEARCHED_WINDOWS: Final = 30
 """The parts of a window in the search for its extreme. Many more would cut its summaries."""
 
@@ -634,7 +637,10 @@ async def _add_points(
         means, held = await read_reported(node, replace(spec, aggregations=weighted))
         columns |= means
     points = _window_points(columns)
-    _settle_edges(answer, asked, grid, points, _at_cut_edges(estimates, asked, rolled))
+    cut = _at_cut_edges(estimates, asked, rolled)
+    await _enclose_mean(answer, node, asked, grid, points, cut, held.time_mean)
+    _settle_edges(answer, asked, grid, points, cut)
+    points = dict(sorted(points.items()))
     measured_ms, _ = columns[Aggregation.MIN]
     if len(points) > len(measured_ms) and step_ns < BUSY_NS and not rolled:
         is_missing = await dropouts(node, asked.readings, measured_ms, step_ns / MILLISECOND_NS)
@@ -703,6 +709,39 @@ def _at_cut_edges(caveats: list[Caveat], asked: ChartRequest, rolled: list[Rolle
     return [caveat for caveat in caveats if not edges.isdisjoint((caveat.start, caveat.end))]
 
 
+def _cut_ends(asked: ChartRequest, cut: list[Caveat]) -> set[int]:
+    """Return the first and the last time of the span, as far as they lie in cut windows."""
+    return {end for end in (asked.start, asked.end - 1) for one in cut if one.start <= end < one.end}
+
+
+async def _enclose_mean(
+    answer: ChartAnswer,
+    node: AnyNode,
+    asked: ChartRequest,
+    grid: WindowGrid,
+    points: dict[float, Column],
+    cut: list[Caveat],
+    mean: float | None,
+) -> None:
+    """Extend the figures and the band to the extremes of a cut window, if its share takes the mean beyond them.
+
+    The mean and the energy have a share of each cut window, but the extremes only those whose middle is in the span.
+    """
+    if mean is None or answer.span_min is None or answer.span_max is None:
+        return
+    margin = abs(mean) * ROUNDING_SHARE
+    is_below, is_above = mean < answer.span_min - margin, mean > answer.span_max + margin
+    for end in _cut_ends(asked, cut) if is_below or is_above else ():
+        columns = await read_columns(node, asked.within(end, end + 1).query(*WINDOWED))
+        for low, middle, high, last in _window_points(columns).values():
+            if low is None or high is None or not (low <= mean if is_below else mean <= high):
+                continue
+            answer.span_min, answer.span_max = min(answer.span_min, low), max(answer.span_max, high)
+            point = points.setdefault(grid.begin_of(end) / MILLISECOND_NS, [low, middle, high, last])
+            extremes = [value for value in (low, high, point[0], point[2]) if value is not None]
+            point[0], point[2] = min(extremes), max(extremes)
+
+
 def _settle_edges(
     answer: ChartAnswer,
     asked: ChartRequest,
@@ -716,8 +755,7 @@ def _settle_edges(
     """
     if not cut or answer.span_min is None or answer.span_max is None:
         return
-    ends = (end for end in (asked.start, asked.end - 1) for one in cut if one.start <= end < one.end)
-    cut_ms = {grid.begin_of(end) / MILLISECOND_NS for end in ends}
+    cut_ms = {grid.begin_of(end) / MILLISECOND_NS for end in _cut_ends(asked, cut)}
     others = [point for time_ms, point in points.items() if time_ms not in cut_ms]
     least = min((low for low, *_ in others if low is not None), default=math.inf)
     greatest = max((high for _, _, high, _ in others if high is not None), default=-math.inf)

@@ -25,11 +25,16 @@ async def chart(http, zone: str, start: int = BEGIN, end: int = BEGIN + 9 * DAY)
 
 
 @pytest.fixture
-async def rolled(node, monkeypatch) -> None:
+def dips() -> dict[int, float]:
+    return {}
+
+
+@pytest.fixture
+async def rolled(node, monkeypatch, dips) -> None:
     monkeypatch.setattr(test_rolled_means, "NAME", NAME)
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(DAY * MS, 0),))))
     readings = dict.fromkeys(range(BEGIN, BEGIN + 9 * DAY, HOUR), 5.0)
-    await store(node, NAME, readings | {PEAK: 29.0, KEPT_FROM + 2 * HOUR: -1.0})
+    await store(node, NAME, readings | dips | {PEAK: 29.0, KEPT_FROM + 2 * HOUR: -1.0})
     await test_rolled_means.roll_up(node, BEGIN + 9 * DAY)
     await node.commit(drop_readings([(*NAME, KEPT_FROM * MS)]))
 
@@ -64,6 +69,8 @@ async def test_the_time_of_a_peak_is_the_window_of_its_roll_up(http, rolled, poi
     assert (answer["lowest"]["time_ms"], answer["lowest"]["is_exact"]) == (KEPT_FROM + 2 * HOUR, True)
 
 
+# The dips keep the mean below 5, although it has a share of the peak.
+@pytest.mark.parametrize("dips", [{PEAK - DAY: -19.0, PEAK + DAY: -19.0}])
 @pytest.mark.parametrize(
     ("start_hour", "end_hour", "highest"),
     [(3 * 24 + 16, 6 * 24, 5), (0, 3 * 24 + 8, 5), (3 * 24 + 8, 6 * 24, 29)],
@@ -74,6 +81,27 @@ async def test_the_band_of_a_span_that_cuts_a_window_agrees_with_its_marked_figu
     answer = await chart(http, "UTC", BEGIN + start_hour * HOUR, BEGIN + end_hour * HOUR)
     assert (answer["span_max"], max(answer["max"])) == (highest, highest)
     assert [caveat["reason"] for caveat in answer["edge_caveats"]] == ["estimated"]
+
+
+@pytest.mark.parametrize("points", [10, 600])
+@pytest.mark.parametrize("peak", [2_000.0, -2_000.0])
+@pytest.mark.parametrize(("start_minute", "end_minute"), [(40, 240), (40, 3_600), (-3_600, 20)])
+async def test_the_extremes_enclose_a_mean_that_has_its_share_of_a_cut_window(
+    http, node, monkeypatch, start_minute: int, end_minute: int, peak: float, points: int
+) -> None:
+    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
+    await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR * MS, 0),))))
+    times, minute = range(BEGIN, BEGIN + 7 * DAY, HOUR // 6), HOUR // 60
+    await store(node, NAME, {time: peak if PEAK <= time < PEAK + HOUR // 2 else 5.0 for time in times})
+    await test_rolled_means.roll_up(node, BEGIN + 7 * DAY)
+    await node.commit(drop_readings([(*NAME, KEPT_FROM * MS)]))
+    asked = {"start": PEAK + start_minute * minute, "end": PEAK + end_minute * minute, "points": points}
+    answer = await get(http, "chart", sensor=NAME[0], metric=NAME[1], timezone="UTC", **asked)
+    assert answer["span_min"] < answer["time_mean"] < answer["span_max"]
+    assert [min(answer["min"]), max(answer["max"])] == [answer["span_min"], answer["span_max"]]
+    assert answer["edge_caveats"]
+    time_ms = answer["highest" if peak > 0 else "lowest"]["time_ms"]
+    assert PEAK - answer["step_ms"] <= time_ms < PEAK + HOUR
 
 
 @pytest.mark.parametrize(("end_day", "is_marked"), [(2, False), (3, True)])

@@ -1,7 +1,7 @@
 // The figures of a series in a span: what its readings come to.
 
 import { barName } from "./bars.js";
-import { warningOf, withRmsCaveats } from "./caveats.js";
+import { warningOf, withEdgeCaveats, withRmsCaveats } from "./caveats.js";
 import { ENERGY, hasRms, ofBars } from "./units.js";
 import { onLine } from "../digits.js";
 import * as format from "../format.js";
@@ -73,13 +73,13 @@ export function figuresToShow(drawn, per) {
     );
     const extremes = new Map(Object.entries({ Minimum: answer.lowest, Maximum: answer.highest }));
     const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
-    const estimate = warningOf([{ ...answer, caveats: answer.edge_caveats ?? [] }]);
+    const estimate = warningOf([withEdgeCaveats(answer)]);
     return [
       ...rmsFigures(answer),
       ...figures.map(([name, value]) => ({
         name,
         value: onLine(value, answer),
-        note: extremes.has(name) ? estimate : "",
+        note: name === "Last" ? "" : estimate,
         extreme: extremes.get(name),
       })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),

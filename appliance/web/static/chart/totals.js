@@ -6,7 +6,7 @@ import { keyOf } from "../series.js";
 import { html } from "../ui/preact.js";
 import { stacksOf } from "./bars.js";
 import { spanText } from "./caption.js";
-import { warningOf, withRmsCaveats } from "./caveats.js";
+import { warningOf, withEdgeCaveats, withRmsCaveats } from "./caveats.js";
 import { figuresOf, rmsOfWindows } from "./chart-figures.js";
 import { billedOf, billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
 import { amountOf, hasRms, isPower, isSold, ofBars, quantityOf } from "./units.js";
@@ -169,7 +169,10 @@ export function totalsOf(chart, hasLines = false) {
       return totalOf(named("RMS"), [ofRms], ({ span_rms }) => span_rms ?? null, answer, chart);
     }
     if (answer.rms) return lastRms(named("RMS"), answer);
-    if (series.earlier) return totalOf(named("Mean"), [series], ({ time_mean }) => time_mean, answer, chart);
+    if (series.earlier) {
+      const ofMean = { ...series, answer: withEdgeCaveats(answer) };
+      return totalOf(named("Mean"), [ofMean], ({ time_mean }) => time_mean, answer, chart);
+    }
     const found = figuresOf(answer);
     const write = (/** @type {format.Value} */ value) =>
       distinct(value, answer, { among: found, limits: limitsOf(answer) });
