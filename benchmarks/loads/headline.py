@@ -113,7 +113,9 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     begun_s = time.monotonic()
     with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
-        scale = versions.Scale(options.rounds, faults=0, house_s=options.rounds * HOUSE_ROUND_S)
+        scale = versions.Scale(
+            options.rounds, faults=0, house_s=options.rounds * HOUSE_ROUND_S, floor_count=0
+        )
         run = versions.Run(programs, Path(folder), scale)
         measure(run)
     RAW.write_text(json.dumps(setting | {"figures": run.figures.as_json()}, indent=1) + "\n", "utf-8")

@@ -8,7 +8,7 @@ from tests.simulation.test_membership import join
 
 
 @pytest.mark.parametrize(("other", "is_at_once"), [(None, True), ("learner", False), ("voter", False)])
-def test_only_the_only_member_skips_its_first_election_timeout(other, is_at_once):
+def test_only_the_only_member_skips_its_first_election_timeout(other: str | None, is_at_once: bool) -> None:
     with calm_world(size=1) as world:
         founder = leader_of(world)
         if other:
