@@ -16,4 +16,4 @@ def test_a_restored_node_sends_its_heartbeats_under_the_old_id(node, receiver, t
     node.command("alarm", "target", "set", "phone", receiver.url, *options)
     wait_for("the test message and a heartbeat", lambda: len(receiver.sequences) >= 2)
     assert node.wait_status().cluster_id != old_id
-    assert set(receiver.sequences) == {f"raftberry-{old_id}"}
+    assert set(receiver.sequences) == {f"raftberry-{old_id}", f"raftberry-{old_id}-test"}

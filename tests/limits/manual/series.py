@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import time
+from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import urlopen
 
@@ -335,6 +336,16 @@ def watches(rig, numbers):
             next(response for response in watch if response.readings)
     except grpc.RpcError as error:
         raise Refused(error.details()) from None
+
+
+@count("Watches", "128")
+def watches_by_http(rig, numbers):
+    for _ in numbers:
+        try:
+            stream = urlopen(f"http://{rig.node.web_address}/api/v1/watch", timeout=HANG_TIMEOUT_S)
+        except HTTPError as error:
+            raise Refused(error.read().decode()) from None
+        rig.held.enter_context(stream)
 
 
 @count("Queries at a time", "32", is_long=True)
