@@ -10,9 +10,12 @@ import time
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
+from paho.mqtt.client import CallbackAPIVersion, Client
 from playwright.sync_api import expect
 
+from tests.process.support.nodes import wait_for
 from tests.system.browser.chart import route
+from tests.system.browser.cluster import is_open
 from tests.system.browser.tour import field, press, sheet
 from tests.web.shared_page import call, go, write
 
@@ -371,3 +374,151 @@ def test_each_scale_and_scope_of_a_correction(tour, page):
             field(page, "Multiply by").fill("3")
         correction = request_of(page, "AddCorrection")["correction"]
         assert 50 * correction["factor"] + correction.get("offset", 0) == pytest.approx(value)
+
+
+def replace_on_home(page, device: str) -> None:
+    go(page, f"#/home?q={device}")
+    press(page, f"All of {device}")
+    press(page, "Replace device")
+
+
+def values_of(tour, sensor: str, metric: str) -> list[float]:
+    return [row["value"] for row in tour.dev.rows("query", sensor, metric)]
+
+
+@pytest.mark.long
+def test_each_new_device_of_a_replacement(tour, page):
+    lines = (
+        "flow,sensor=tap-old value=1 1700000000",
+        "flow,sensor=tap-a value=2",
+        "flow,sensor=tap-b value=3",
+    )
+    assert write(tour, "\n".join(lines)) == 204
+    for device in ("tap-a", "tap-b"):
+        call(page, "DeviceService/SetDevice", device=device, name="Tap", room="Yard")
+    meant = {"Tap · Yard · tap-a": "tap-a", "Tap · Yard · tap-b": "tap-b"}
+    replace_on_home(page, "tap-old")
+    expect(field(page, "New device")).to_contain_text("tap-b")
+    assert {choice for choice in choices(page, "New device") if "tap-" in choice} == set(meant)
+    press(page, "Replace")
+    expect(field(page, "New device")).to_have_attribute("aria-invalid", "true")
+    for choice, device in meant.items():
+        choose(page, "New device", choice)
+        expect(page.get_by_role("list", name="Pairs")).to_contain_text("→")
+        assert request_of(page, "ReplaceDevice", "Replace")["replacement"]["new_device"] == device
+        choose(page, "New device", "Choose…")
+        expect(page.get_by_role("list", name="Pairs")).to_have_count(0)
+    choose(page, "New device", choice)
+    expect(page.get_by_role("list", name="Pairs")).to_contain_text("→")
+    press(page, "Replace")
+    expect(sheet(page)).to_contain_text("was replaced by")
+    assert (values_of(tour, "tap-a", "flow"), values_of(tour, "tap-b", "flow")) == ([2], [1, 3])
+
+
+@pytest.mark.long
+def test_each_new_series_of_a_replacement(tour, page):
+    lines = ("up,sensor=kiln-old value=1 1700000000", "east,sensor=kiln value=2", "west,sensor=kiln value=3")
+    assert write(tour, "\n".join(lines)) == 204
+    replace_on_home(page, "kiln-old")
+    choose(page, "New device", "kiln")
+    label = "New series for Up"
+    assert choices(page, label) == ["Leave out", "East", "West"]
+    for choice in ("East", "Leave out", "West"):
+        choose(page, label, choice)
+        paired = sheet(page).get_by_role("listitem").filter(has_text="→")
+        expect(paired).to_have_text([] if choice == "Leave out" else [re.compile(f"Up → {choice}")])
+    press(page, "Replace")
+    expect(sheet(page)).to_contain_text("was replaced by")
+    assert (values_of(tour, "kiln", "east"), values_of(tour, "kiln", "west")) == ([2], [1, 3])
+
+
+@pytest.mark.long
+def test_each_of_the_devices_with_one_name(tour, page):
+    meant = {"lamp-a (Attic)": ("lamp-a", "bulb"), "lamp-b": ("lamp-b", "socket")}
+    assert (
+        write(tour, "\n".join(f"glow,sensor={one} value=1" for pair in meant.values() for one in pair)) == 204
+    )
+    call(page, "DeviceService/SetDevice", device="lamp-a", name="Lamp", room="Attic")
+    call(page, "DeviceService/SetDevice", device="lamp-b", name="Lamp")
+    for choice, (device, sensor) in meant.items():
+        go(page, f"#/sensors?q={sensor}")
+        page.get_by_role("button", name=f"Edit {sensor}").click()
+        field(page, "Device").fill("Lamp")
+        press(page, "Save")
+        assert set(choices(page, "Which one?")) == {"Choose…", *meant}
+        choose(page, "Which one?", choice)
+        close_by(page, "Save")
+        (part,) = call(page, "DeviceService/ListDescriptions", sensor=sensor)
+        assert [one["device"] for one in part["descriptions"]] == [device]
+
+
+def test_each_wired_chip(page):
+    on_i2c = {
+        "BME280": ("bme280", "0x77"),
+        "BME680": ("bme680", "0x77"),
+        "BH1750": ("bh1750", "0x5c"),
+        "SHT3x": ("sht3x", "0x45"),
+        "SHT4x": ("sht4x", ""),
+        "AHT10": ("aht10", ""),
+        "SCD41": ("scd4x", ""),
+    }
+    go(page, "#/connect?with=wired")
+    chip = page.get_by_label("Sensor", exact=True)
+    guide = page.locator(".form", has=chip)
+    expect(chip.locator("option")).to_have_text(["DS18B20", *on_i2c])
+    for choice, (overlay, other_address) in on_i2c.items():
+        chip.select_option(label=choice)
+        lines = f"dtparam=i2c_arm=on\ndtoverlay=i2c-sensor,{overlay}"
+        expect(guide.locator("code")).to_have_text(re.compile(f"^{lines}$".replace("\n", r"\n")))
+        expect(guide).to_contain_text("SDA to pin 3, SCL to pin 5")
+        assert "".join(re.findall(r",addr=(\w+)", guide.inner_text())) == other_address
+    chip.select_option(label="DS18B20")
+    expect(guide.locator("code")).to_have_text("dtoverlay=w1-gpio")
+    expect(guide).to_contain_text("the data wire to GPIO 4 (pin 7)")
+
+
+@pytest.fixture
+def mqtt_clients(tour, page):
+    """The node's broker with the clients `present` and `absent`."""
+    port = tour.dev.base + 3
+    call(page, "MqttService/SetBroker", settings={"on": True, "anonymous": True})
+    wait_for("the broker", lambda: is_open(port))
+    present, absent = (
+        Client(CallbackAPIVersion.VERSION2, name, clean_session=False) for name in ("present", "absent")
+    )
+    try:
+        for client in (present, absent):
+            client.connect_async("127.0.0.1", port)
+            client.loop_start()
+            wait_for("a connection", client.is_connected)
+        absent.disconnect()
+        wait_for("its absence", lambda: call(page, "MqttService/ListMqttClients")["away_count"] == 1)
+        yield
+    finally:
+        for client in (present, absent):
+            client.disconnect()
+            client.loop_stop()
+        call(page, "MqttService/SetBroker", settings={"on": False})
+
+
+@pytest.mark.long
+def test_each_filter_of_mqtt_clients(mqtt_clients, page):
+    # Neighbours differ in what they show, so that no choice passes with the rows of the one before.
+    meant = (
+        ("Away for an hour or more", "3600", []),
+        ("Away", "0", ["absent"]),
+        ("Away for a day or more", "86400", []),
+        ("All clients", None, ["absent", "present"]),
+        ("Away for a week or more", "604800", []),
+    )
+    go(page, "#/settings")
+    press(page, "Show clients")
+    expect(sheet(page).get_by_role("status")).to_have_text("2 clients")
+    assert set(choices(page, "Show")) == {choice for choice, _, _ in meant}
+    for choice, seconds, names in meant:
+        with page.expect_request("**/ListMqttClients") as asked:
+            choose(page, "Show", choice)
+        assert asked.value.post_data_json["selection"].get("away_seconds") == seconds
+        expect(sheet(page).get_by_role("status")).to_contain_text(f"{len(names)} client")
+        expect(sheet(page).get_by_role("listitem")).to_contain_text(names)
+        expect(sheet(page).get_by_role("listitem")).to_have_count(len(names))

@@ -503,6 +503,21 @@ def test_cluster_counts_a_failing_hanging_or_unknown_receiver_as_a_problem(page)
         expect(page.get_by_role("status", name="Problems")).to_contain_text(f"Forwarding to {text}")
 
 
+def test_the_forwarding_card_warns_of_a_twin_that_is_not_sent(page):
+    twin = "auto-forward does not send box@id:2"
+    receivers = [
+        {"name": "centre", "status": {}},
+        {"name": "cloud", "status": {"waiting_count": "1"}, "unsent_twin": twin},
+        {"name": "office", "status": {"is_failing": True}, "unsent_twin": twin},
+    ]
+    page.route("**/GetAutoForward", lambda request: request.fulfill(json={"receivers": receivers}))
+    go(page, "#/cluster")
+    card = page.get_by_role("region", name="Forwarding")
+    expect(card.locator(".pill")).to_have_text(["up to date", "twin not sent", "failing"])
+    expect(card.get_by_text("twin not sent")).to_be_visible()
+    expect(card.locator(".pill.warn")).to_have_text("twin not sent")
+
+
 @pytest.fixture
 def axis_labels(page):
     """A function that returns the texts which the plots have drawn at their value axes, by the plots' canvases."""
