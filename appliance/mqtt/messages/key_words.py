@@ -1,4 +1,4 @@
-"""What the last words of a key say of its value: that it is an identifier, or a secret. Pure functions."""
+"""Tells by the last words of a key whether its value is an identifier or a secret. Pure functions."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ Key = tuple[str, str, bool]
 
 
 class Values(Enum):
-    """What a file holds of readings that a correction converts."""
+    """The form in which a file holds the readings that a correction converts."""
 
     RAW = auto()
     CONVERTED = auto()

@@ -59,7 +59,7 @@ class Doubts(NamedTuple):
 
 UNBOUNDED: Final = Doubts(math.inf)
 MOVED_EDGE: Final = Doubts(0.0)
-"""Those of an ESTIMATED window that an edge of the query cuts (rolled/cuts.py). It is always a detail."""
+"""The doubts about an ESTIMATED window that an edge of the query cuts (rolled/cuts.py). It is always a detail."""
 
 
 class Caveat(NamedTuple):

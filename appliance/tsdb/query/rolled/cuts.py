@@ -20,7 +20,7 @@ from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 
 class CutWindows(Enum):
-    """What becomes of a cut window in a finer step, or in a total whose edges it would move too far."""
+    """The treatment of a cut window in a finer step, or in a total whose edges it would move too far."""
 
     MISSING = auto()
     """It is lost to the query's windows that it touches, so that every number is exact."""

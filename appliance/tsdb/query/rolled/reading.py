@@ -100,7 +100,7 @@ class _Windows(NamedTuple):
 
 
 class _Placed(NamedTuple):
-    """What a rule for cut windows makes of each of some windows."""
+    """The result of a rule for cut windows, for each of some windows."""
 
     times: Times
     is_used: Mask
