@@ -364,7 +364,7 @@ class Lifecycle:
         """Record the owner's confirmation that this SD card has moved to a new board. Return what happens next."""
         if self.moved_board is not None:
             return await self.moved_board.confirm()
-        if self.parts is None or self.parts.core.quarantine_reason:
+        if self.parts is None or self.parts.core.out_of_service_reason:
             raise ConditionFailed(
                 "this node is no card that waits in another board: nothing was changed; see `raftberry status`"
             )
@@ -435,7 +435,7 @@ class Lifecycle:
         own = self.serving.directory.identity
         if not own.cluster_id:
             return any(member.member_id == own.member_id for member in cluster.members)
-        takes_part = self.parts is not None and not self.parts.core.quarantine_reason
+        takes_part = self.parts is not None and not self.parts.core.out_of_service_reason
         return takes_part and is_member_in(cluster, own)
 
     def _may_hold_data(self) -> bool:
@@ -536,7 +536,7 @@ class Lifecycle:
         The CA's fingerprint does not prove that, because a recovered cluster shares it with the old one. So
         --discard-data overrides a match.
         """
-        if self.serving is None or self.parts is None or self.parts.core.quarantine_reason:
+        if self.serving is None or self.parts is None or self.parts.core.out_of_service_reason:
             return
         name = self.parts.core.me.name
         if invite_public_key(invite.secret) in self.parts.core.state.access.invites:

@@ -46,7 +46,7 @@ class Rivals:
         """Ask until cancelled. The first pause lets a superseded node stand by before it calls anybody."""
         while self._credentials is not None:
             await asyncio.sleep(ASK_EVERY_S)
-            if self._core.quarantine_reason:
+            if self._core.out_of_service_reason:
                 continue
             missed = self._missed_addresses()
             for rival in (await self._ask(missed))[:1]:
@@ -58,7 +58,7 @@ class Rivals:
         if self._credentials is not None and self._is_other(request.cluster_id):
             self._note(request.name, request.cluster_id)
         response = self._desk.answer(request)
-        response.serving = not self._core.quarantine_reason
+        response.serving = not self._core.out_of_service_reason
         return response
 
     def problems(self) -> list[Problem]:

@@ -580,7 +580,9 @@ async def _wait_for_replay(lifecycle: Lifecycle, parts: Parts) -> None:
         return core.state.position.index
 
     def is_over() -> bool:
-        is_needless = core.receiver.is_finishing or bool(core.quarantine_reason) or lifecycle.stopped.is_set()
+        is_needless = (
+            core.receiver.is_finishing or bool(core.out_of_service_reason) or lifecycle.stopped.is_set()
+        )
         return applied_index() >= index or is_needless
 
     with more_time(lifecycle.notifier, "applying the log", progress=applied_index, progress_min=1):

@@ -34,7 +34,7 @@ class SideLinks:
 
     def send(self, member: MemberId, frame: peer_pb2.Frame) -> bool:
         """Queue a frame for a member. Return False if it is not sent, as in a quarantine."""
-        return not self._core.quarantine_reason and self._links.send(member, frame, bulk=True)
+        return not self._core.out_of_service_reason and self._links.send(member, frame, bulk=True)
 
     def frame(self) -> peer_pb2.Frame:
         """Return an empty frame with this node's envelope."""

@@ -77,7 +77,7 @@ class CoreLinks:
         self._node.guarded(lambda: self._core.on_down(member_id))
 
     def on_refused(self, member_id: MemberId, refusal: peer_pb2.Refusal) -> None:
-        if not self._core.quarantine_reason:
+        if not self._core.out_of_service_reason:
             log.error(
                 "peer=%s refused this node: %s", self._core.contacts.name_of(member_id), refusal.message
             )

@@ -51,8 +51,8 @@ class NodeParts(Protocol):
     heard_ns: dict[MemberId, int]
     """Time of the last message from each peer."""
 
-    quarantine_reason: str
-    """Reason why the node takes no part. Empty if it takes part."""
+    out_of_service_reason: str
+    """Why the node takes no part: it is quarantined, diverged, removed or stopping. Empty if it takes part."""
 
     @property
     def members(self) -> Mapping[MemberId, Member]:

@@ -247,7 +247,7 @@ async def test_a_node_that_missed_its_removal_joins_again(
 ) -> None:
     made: Any = lifecycle(tmp_path, 3)
     own = made.serving.directory.identity = replace(made.serving.directory.identity, members_version=2)
-    made.parts = SimpleNamespace(core=SimpleNamespace(quarantine_reason="", state=None))
+    made.parts = SimpleNamespace(core=SimpleNamespace(out_of_service_reason="", state=None))
     members = own.members if is_listed else own.members[1:]
     cluster = FounderResponse("pi-2", MemberId(2), (), own.cluster_id, members=members, version=version)
     monkeypatch.setattr("appliance.daemon.lifecycle.cluster_at", AsyncMock(return_value=cluster))

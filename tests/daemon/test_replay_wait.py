@@ -27,7 +27,7 @@ def test_only_a_replay_that_applies_entries_gets_more_time(
         engine=SimpleNamespace(commit_index=3),
         state=SimpleNamespace(position=Position(1, 1)),
         receiver=SimpleNamespace(is_finishing=False),
-        quarantine_reason="",
+        out_of_service_reason="",
     )
     lifecycle: Any = SimpleNamespace(notifier=Notifier(sent.append), stopped=asyncio.Event())
     parts: Any = SimpleNamespace(core=core)

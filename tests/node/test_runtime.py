@@ -69,7 +69,7 @@ async def left_while_computed(running: RunningScan[object], is_begun: threading.
 async def test_damage_found_in_a_thread_causes_a_quarantine_and_not_the_end(node: MemoryNode) -> None:
     node.workers.write("store", failing(CorruptData("store", "a wrong checksum")), lambda _: None)
     await brought_back(node.workers)
-    assert "a wrong checksum" in node.core.quarantine_reason
+    assert "a wrong checksum" in node.core.out_of_service_reason
 
 
 async def test_a_bug_in_a_threads_callback_ends_the_node(node: MemoryNode) -> None:
@@ -100,7 +100,7 @@ async def test_damage_found_by_a_query_is_reported_as_a_quarantine(node: MemoryN
     )
     with pytest.raises(Quarantined, match="a wrong checksum"):
         [batch async for batch in running]
-    assert "a wrong checksum" in node.core.quarantine_reason
+    assert "a wrong checksum" in node.core.out_of_service_reason
 
 
 async def test_a_caller_may_leave_while_its_query_is_computed(node: MemoryNode) -> None:
@@ -229,7 +229,7 @@ async def test_a_stop_does_not_wait_for_a_checkpoint_that_never_ends(
     monkeypatch.setattr(node.core.receiver, "_incoming", object())
     monkeypatch.setattr(node.core.receiver, "abandon_if_overtaken", lambda: None)
     await asyncio.wait_for(node.stop(deadline_ns=0), 10)
-    assert node.core.quarantine_reason
+    assert node.core.out_of_service_reason
 
 
 async def test_a_query_returns_the_index_of_its_state_not_of_the_last_checkpoint(node: MemoryNode) -> None:

@@ -59,6 +59,6 @@ def test_only_a_refusal_for_lost_data_causes_a_quarantine() -> None:
         core = made.elect().core
         for reason in (Reason.REASON_NOT_A_MEMBER, Reason.REASON_OTHER_CLUSTER, Reason.REASON_VERSION):
             core.on_refused(peer_pb2.Refusal(reason=reason, message="who are you?"))
-            assert not core.quarantine_reason
+            assert not core.out_of_service_reason
         core.on_refused(peer_pb2.Refusal(reason=Reason.REASON_AMNESIA, message="you forgot"))
-        assert core.quarantine_reason == "you forgot"
+        assert core.out_of_service_reason == "you forgot"

@@ -200,7 +200,7 @@ class MemberFaults:
             nonlocal asked
             asked += 1
             deadline_ns = process.core.clock.monotonic_ns() + 3 * SECOND_NS
-            if not process.core.quarantine_reason:
+            if not process.core.out_of_service_reason:
                 process.core.change_members(change, deadline_ns, answered)
 
         def again() -> None:

@@ -303,7 +303,7 @@ class BoardFaults:
 
     def _ask_rebuild(self, board: Board, leader: MemberId) -> None:
         process = self._running(leader)
-        if process is None or process.core.quarantine_reason:
+        if process is None or process.core.out_of_service_reason:
             return
         successor = board.successor = board.successor or self._site.add_machine(board.original.name)
 

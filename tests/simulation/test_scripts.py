@@ -89,7 +89,7 @@ def test_a_node_whose_card_lost_acknowledged_entries_is_excluded() -> None:
         world.faults.losses.put_back(forgetful, image)
         world.restart(forgetful)
         world.run_for(2 * SECOND_NS)
-        assert "must not vote" in process_of(forgetful).core.quarantine_reason
+        assert "must not vote" in process_of(forgetful).core.out_of_service_reason
         finish(world)
 
 

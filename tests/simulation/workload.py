@@ -170,7 +170,7 @@ class Client:
 
     def _read_here(self, process: Process, key: str) -> None:
         """Read locally. The result may be old, but never older than that of the last local read there."""
-        if not process.core.quarantine_reason:
+        if not process.core.out_of_service_reason:
             state = process.core.state
             record = state.key(key)
             value, revision = (record.value, record.mod_revision) if record is not None else (None, 0)

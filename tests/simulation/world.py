@@ -543,7 +543,7 @@ class World:
         self.network.set_peers(process, {peer.member_id: peer.peer_address for peer in peers})
 
     def stepped(self, process: Process) -> None:
-        if process.core.quarantine_reason:
+        if process.core.out_of_service_reason:
             return
         for checker in self._checkers_of(process):
             checker.stepped(process)
@@ -562,7 +562,7 @@ class World:
         for checker in checkers:
             checker.before_frame(process, member, frame)
         process.core.on_frame(member, frame)
-        if not process.core.quarantine_reason:
+        if not process.core.out_of_service_reason:
             for checker in checkers:
                 checker.after_frame(process, member, frame)
 

@@ -66,7 +66,7 @@ class ForwardingKeeper:
         table = core.state.settings.forwarding
         receivers = tuple(table.receivers[name] for name in sorted(table.receivers))
         duty = None
-        if receivers and core.engine.has_committed_in_term and not core.quarantine_reason:
+        if receivers and core.engine.has_committed_in_term and not core.out_of_service_reason:
             for receiver in receivers:
                 if start := table.record(receiver.position_id, START_SUFFIX):
                     self._start_revision = max(self._start_revision, start.revision)

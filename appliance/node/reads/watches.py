@@ -156,7 +156,7 @@ class Watches:
     async def _wait_for(self, index: int) -> bool:
         """Wait until an index is applied, and return whether it had to wait. Raises Quarantined and NoLeader."""
         has_waited = False
-        while not self._core.quarantine_reason and self._core.state.position.index < index:
+        while not self._core.out_of_service_reason and self._core.state.position.index < index:
             # The other nodes may be committing without this one, so the client should resume there.
             if cut_off := self._core.engine.silence():
                 raise cut_off
@@ -167,8 +167,8 @@ class Watches:
                 await future
             finally:
                 self._waiting.pop(future, None)
-        if self._core.quarantine_reason:
-            raise Quarantined(self._core.quarantine_reason)
+        if self._core.out_of_service_reason:
+            raise Quarantined(self._core.out_of_service_reason)
         return has_waited
 
     async def _yield_round_robin(self) -> None:

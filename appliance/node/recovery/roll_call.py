@@ -115,7 +115,7 @@ class RollCall:
 
 def knowledge_of(core: NodeCore, caller: MemberId) -> Knowledge | None:
     """Return what a node knows of a caller, or None if it takes no part."""
-    if core.quarantine_reason:
+    if core.out_of_service_reason:
         return None
     addresses = {member_id: peer.peer_address for member_id, peer in core.contacts.peers.items()}
     addresses[core.me.member_id] = core.me.peer_address

@@ -47,7 +47,7 @@ class HelloExchange:
         hello.to_member = to_member
         hello.boot_nonce = node.me.boot_nonce
         hello.version = node.me.version
-        hello.quarantined = bool(node.quarantine_reason)
+        hello.quarantined = bool(node.out_of_service_reason)
         node.contacts.describe(hello)
         self._divergence.describe(hello)
         self._levels.describe(hello)
@@ -58,8 +58,7 @@ class HelloExchange:
         """Run all checks on a connecting peer's hello. Return the first refusal, or record the link and return None."""
         if refusal := self._superseding.check_hello(frame):
             return refusal
-        if self._node.quarantine_reason or frame.hello.quarantined:
-            # A node that stops has a `quarantine_reason` too.
+        if self._node.out_of_service_reason or frame.hello.quarantined:
             return peer_pb2.Refusal(
                 reason=_Reason.REASON_QUARANTINED, message="one of the two nodes is stopping or quarantined"
             )

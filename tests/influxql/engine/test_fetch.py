@@ -47,7 +47,7 @@ async def test_damage_that_a_scan_finds_puts_the_node_into_quarantine(node: Memo
         with pytest.raises(Quarantined):
             async with fetch(node, budget, [1]):
                 raise CorruptData("store sheets", "it makes no sense")
-        assert node.core.quarantine_reason
+        assert node.core.out_of_service_reason
         with pytest.raises(Quarantined):
             async with fetch(node, budget, [1]):
                 pass

@@ -47,7 +47,7 @@ def release_reads(made: Cluster) -> None:
 
 
 def aside(made: Cluster) -> list[str]:
-    return [machine.core.me.name for machine in made.machines.values() if machine.core.quarantine_reason]
+    return [machine.core.me.name for machine in made.machines.values() if machine.core.out_of_service_reason]
 
 
 def write(made: Cluster) -> None:
@@ -75,7 +75,7 @@ def test_a_follower_that_differs_from_a_majority_is_quarantined() -> None:
         spoil(odd)
         verify(made)
         assert aside(made) == [odd.core.me.name]
-        assert "differs from that of" in odd.core.quarantine_reason
+        assert "differs from that of" in odd.core.out_of_service_reason
         assert odd.core.events.counts["diverged"] == 1
 
 

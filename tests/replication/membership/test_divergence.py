@@ -61,8 +61,8 @@ def meet(made: Cluster) -> None:
 
 def assert_diverged(made: Cluster) -> None:
     pi, nas = core_of(made, PI), core_of(made, NAS)
-    assert "n1 has started from an older disk image" in nas.quarantine_reason
-    assert made.machines[NAS].told.diverged == [nas.quarantine_reason]
+    assert "n1 has started from an older disk image" in nas.out_of_service_reason
+    assert made.machines[NAS].told.diverged == [nas.out_of_service_reason]
     assert nas.state.key("freezer") is not None
     assert nas.state.key("boiler") is None
     assert "n2 keeps the readings of that time" in pi.peer_history.refused[NAS]

@@ -118,5 +118,5 @@ def test_the_scrub_has_a_damaged_summary_rebuilt_and_the_node_goes_on(
         made.run_for(120_000)
         assert leader.core.events.counts["summaries_damaged"] == 1
         assert leader.core.scrub.progress.ended_wall_ns
-        assert not leader.core.quarantine_reason
+        assert not leader.core.out_of_service_reason
         assert summaries_of(leader) == before

@@ -213,7 +213,7 @@ class WatchChecker(Checker):
         running = [
             process
             for process in self._watches
-            if process.is_alive and not process.is_paused and not process.core.quarantine_reason
+            if process.is_alive and not process.is_paused and not process.core.out_of_service_reason
         ]
         if running:
             process = self._rng.choice(running)
