@@ -246,7 +246,7 @@ DISCOVERY_TOPIC_BYTES_MAX: Final = KIB
 FEEDS_BYTES_MAX: Final = 4 * MIB
 """The total size of the records of the MQTT topics that feed series. Every node keeps them in memory."""
 
-CLAIMS_BYTES_MAX: Final = 8 * MIB
+ASSIGNMENTS_BYTES_MAX: Final = 8 * MIB
 """The same for the records of which device or item has first written a series."""
 
 FEED_OVERHEAD_BYTES: Final = 100

@@ -1,4 +1,4 @@
-"""Commits the feeds of series (feeds.py) and the claims on them (claims.py), in a task that may wait for a majority.
+"""Commits the feeds (feeds.py) and assignments (assignments.py) of series, in a task that may wait for a majority.
 
 Invariant: a record takes effect as soon as it is given, and the pending ones fit the table. Loop thread only.
 """
@@ -19,7 +19,7 @@ from appliance.ingest.readings import Series
 from appliance.names.twins import without_device
 from appliance.node.runtime import Node
 from appliance.node.yielding import maybe_yield
-from appliance.state.descriptions.claims import NO_CLAIM, Claim, claim_bytes
+from appliance.state.descriptions.assignments import NO_ASSIGNMENT, Assignment, assignment_bytes
 from appliance.state.descriptions.feeds import feed_bytes
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.command_pb2 import Operation
@@ -173,29 +173,31 @@ class FeedStore(_RecordStore[str]):
         )
 
 
-class ClaimStore(_RecordStore[Claim]):
-    _none = NO_CLAIM
+class AssignmentStore(_RecordStore[Assignment]):
+    _none = NO_ASSIGNMENT
 
-    def get(self, series: Series) -> Claim:
-        return self._unstored.get(series) or self._node.state.descriptions.claims.get(series)
+    def get(self, series: Series) -> Assignment:
+        return self._unstored.get(series) or self._node.state.descriptions.assignments.get(series)
 
-    def of_sensor(self, sensor: str) -> Iterable[tuple[Series, Claim]]:
-        """Return the series of a sensor and its twins that have a claim, each with it."""
+    def of_sensor(self, sensor: str) -> Iterable[tuple[Series, Assignment]]:
+        """Return the series of a sensor and its twins that have an assignment, each with it."""
         unstored = {
-            series: claim for series, claim in self._unstored.items() if without_device(series[0]) == sensor
+            series: assignment
+            for series, assignment in self._unstored.items()
+            if without_device(series[0]) == sensor
         }
-        return (self._node.state.descriptions.claims.by_sensor.get(sensor, {}) | unstored).items()
+        return (self._node.state.descriptions.assignments.by_sensor.get(sensor, {}) | unstored).items()
 
     def _stored_series(self) -> list[Series]:
-        return list(chain.from_iterable(self._node.state.descriptions.claims.by_sensor.values()))
+        return list(chain.from_iterable(self._node.state.descriptions.assignments.by_sensor.values()))
 
     def _stored_bytes(self) -> int:
-        return self._node.state.descriptions.claims.size_bytes
+        return self._node.state.descriptions.assignments.size_bytes
 
-    def _bytes_of(self, series: Series, record: Claim) -> int:
-        return claim_bytes(series, record)
+    def _bytes_of(self, series: Series, record: Assignment) -> int:
+        return assignment_bytes(series, record)
 
-    def _change_of(self, records: dict[Series, Claim]) -> SetFeeds:
+    def _change_of(self, records: dict[Series, Assignment]) -> SetFeeds:
         change = SetFeeds()
         for (sensor, metric), (device, item) in records.items():
             change.claims.add(sensor=sensor, metric=metric, device=device, item=item)

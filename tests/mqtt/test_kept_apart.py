@@ -159,7 +159,7 @@ async def test_identifiers_that_take_turns_beside_the_values_are_a_problem(house
     assert "`raftberry mqtt keys set s --name deviceId`" in house.problems["sensors_mixed"]
 
 
-async def test_a_known_device_writes_no_further_claim(house) -> None:
+async def test_a_known_device_writes_no_further_assignment(house) -> None:
     for value in range(3):
         await house.send(("s", {"mac": "a", "t": value}), ("s", {"mac": "b", "t": value}))
         house.move()
@@ -173,8 +173,8 @@ async def test_a_deleted_series_goes_to_the_next_identifier(house) -> None:
     assert await stored(house) == {"s t": [2], "s@id:a t": [3]}
 
 
-async def test_devices_stay_apart_when_the_table_of_claims_is_full(house, monkeypatch) -> None:
-    monkeypatch.setattr(limits, "CLAIMS_BYTES_MAX", 0)
+async def test_devices_stay_apart_when_the_table_of_assignments_is_full(house, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "ASSIGNMENTS_BYTES_MAX", 0)
     await house.send(("s", {"mac": "a", "t": 1}), ("s", {"mac": "b", "t": 2}))
     assert await stored(house) == {"s@id:a t": [1], "s@id:b t": [2]}
 

@@ -10,7 +10,7 @@ from appliance.ingest.left_out import LeftOut
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.mqtt.broker.commits.backlog import ItemKind
 from appliance.mqtt.broker.commits.spooling import Majority
-from appliance.state.descriptions.claims import NO_CLAIM
+from appliance.state.descriptions.assignments import NO_ASSIGNMENT
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.time_slice import finish
 from tests.memory_node import NOW_NS, until
@@ -62,7 +62,7 @@ async def test_a_new_series_begins_as_a_twin_and_stays_there(node, kind, is_noti
             "s@id:kitchen": [1],
             "s@id:hall": [3],
         }
-        assert node.state.descriptions.claims.get(("s", "t")) == NO_CLAIM
+        assert node.state.descriptions.assignments.get(("s", "t")) == NO_ASSIGNMENT
 
 
 async def test_readings_that_were_submitted_and_refused_are_stored_once(node) -> None:
@@ -76,7 +76,7 @@ async def test_readings_that_were_submitted_and_refused_are_stored_once(node) ->
         assert await settled(node, period) == {"s@id:freezer": [0], "s@id:kitchen": [1]}
 
 
-async def test_a_device_stays_in_its_twin_although_its_claim_was_committed_after_all(node) -> None:
+async def test_a_device_stays_in_its_twin_although_its_assignment_was_committed_after_all(node) -> None:
     house = House(node)
     await house.send(("s", board("freezer", 0)), ("s@id:freezer", {"ts": NOW_NS // SECOND_NS - 99, "t": 1}))
     await house.send(("s", board("freezer", 2)))

@@ -98,7 +98,7 @@ def _possible_topics(state: StateMachine, names: Names, *, is_from_mqtt: bool) -
 
 
 def _keys_of(state: StateMachine, topic: str) -> NamingKeys:
-    return NamingKeys.of(state.descriptions.claims.get((topic, KEYS_METRIC)))
+    return NamingKeys.of(state.descriptions.assignments.get((topic, KEYS_METRIC)))
 
 
 def _declared_keys(declaration: TopicKeys, seen: NamingKeys) -> NamingKeys:

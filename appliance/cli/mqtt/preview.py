@@ -28,7 +28,7 @@ from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.names.twins import device_twin
 from appliance.rpc.methods import GET_MQTT_SOURCE
-from appliance.state.descriptions.claims import NO_CLAIM
+from appliance.state.descriptions.assignments import NO_ASSIGNMENT
 from appliance.state.settings.topic_keys import TopicKeys, keys_for
 from appliance.times.text import Instant
 from appliance.util.mqtt_address import BrokerAddress, check_topics, parse_broker
@@ -154,7 +154,7 @@ def rows_of(
         return
     remark = RETAINED if message.retain else ""
     for (sensor, metric), value, own_ns in found.values:
-        device = found.claims.get((sensor, metric), NO_CLAIM).device
+        device = found.assignments.get((sensor, metric), NO_ASSIGNMENT).device
         is_second = device and first_devices.setdefault((sensor, metric), device) != device
         yield empty | {
             "sensor": device_twin(sensor, device) if is_second else sensor,

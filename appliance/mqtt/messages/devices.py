@@ -37,7 +37,7 @@ _DEVICE_KEYS: Final = frozenset((
 ))  # fmt: skip
 """Keys that name the sender of a message, as `_plain` spells them."""
 
-_CLAIMING_KEYS: Final = _DEVICE_KEYS - {"id", "idx", "model"}
+_ASSIGNING_KEYS: Final = _DEVICE_KEYS - {"id", "idx", "model"}
 """The others also number messages, or are shared by many devices. No key is ever added, since that renames series."""
 
 _HINTING_KEYS: Final = frozenset((
@@ -135,13 +135,13 @@ def sender_of(key: str, value: object) -> str:
     return name_text(value) if len(key) <= KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
 
 
-def claiming_identifier(key: str, value: object) -> str:
+def assigning_identifier(key: str, value: object) -> str:
     """Return the value as text if it tells whose the other values of its object are, or else ""."""
     if key == _PROBE_KEY:
         return value if isinstance(value, str) and _PROBE_ID.fullmatch(value) else ""
     # A board may call its one reading `sensor`.
     is_fraction = isinstance(value, float) and not value.is_integer()
-    return name_text(value) if is_claiming_key(key) and not is_fraction else ""
+    return name_text(value) if is_assigning_key(key) and not is_fraction else ""
 
 
 def possible_senders(content: Mapping[str, object]) -> list[tuple[str, str]]:
@@ -162,13 +162,13 @@ def _is_hinting(key: str) -> bool:
     return _plain(key) in _HINTING_KEYS
 
 
-def is_claiming_key(key: str) -> bool:
-    return len(key) <= KEY_END_CHARACTERS and _is_claiming(key)
+def is_assigning_key(key: str) -> bool:
+    return len(key) <= KEY_END_CHARACTERS and _is_assigning(key)
 
 
 @lru_cache(maxsize=4_096)
-def _is_claiming(key: str) -> bool:
-    return key == _PROBE_KEY or _plain(key) in _CLAIMING_KEYS
+def _is_assigning(key: str) -> bool:
+    return key == _PROBE_KEY or _plain(key) in _ASSIGNING_KEYS
 
 
 def mesh_node(content: Mapping[str, object]) -> str:

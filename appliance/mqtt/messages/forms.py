@@ -174,7 +174,9 @@ class PayloadForms:
         except MessageRefused:
             return None
         found = reader.found
-        is_named_by_content = found.naming is not NameSource.TOPIC or reader.items.has_found or found.claims
+        is_named_by_content = (
+            found.naming is not NameSource.TOPIC or reader.items.has_found or found.assignments
+        )
         if is_named_by_content or found.ahead_ns is not None or not found.values:
             return None
 

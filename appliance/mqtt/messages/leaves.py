@@ -11,12 +11,12 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.ingest.readings import Series
-from appliance.mqtt.messages.devices import claiming_identifier, is_claiming_key
+from appliance.mqtt.messages.devices import assigning_identifier, is_assigning_key
 from appliance.mqtt.messages.lenient_json import MEMBERS_MAX, LongInteger, Members
 from appliance.mqtt.messages.parsed import MessageRefused
 from appliance.names.from_tags import METRIC_BYTES_MAX, metric_name, shortened, switch_value
 from appliance.names.twins import DEVICE_BYTES_MAX
-from appliance.state.descriptions.claims import NO_CLAIM, Claim
+from appliance.state.descriptions.assignments import NO_ASSIGNMENT, Assignment
 from appliance.state.settings.topic_keys import plain_key
 from appliance.times.time_slice import ITEMS_PER_STEP
 
@@ -57,7 +57,7 @@ class Leaf(Struct, gc=False):
     is_optional: bool = False
     list_length: int = 0
     time_ns: int | None = None
-    claim: Claim = NO_CLAIM
+    assignment: Assignment = NO_ASSIGNMENT
     number: float = math.nan
     is_ordinary: bool = False
     """Whether its key is known to name no identifier."""
@@ -83,7 +83,14 @@ def positions_of(parent: Leaf) -> Iterator[Leaf]:
     length = max(parent.list_length, len(content))
     for index, inner in enumerate(content):
         yield Leaf(
-            parent.sensor, f"{prefix}{index}", "", inner, is_optional, length, parent.time_ns, parent.claim
+            parent.sensor,
+            f"{prefix}{index}",
+            "",
+            inner,
+            is_optional,
+            length,
+            parent.time_ns,
+            parent.assignment,
         )
 
 
@@ -95,7 +102,7 @@ def leaves_of(
 ) -> Iterator[Leaf | None]:
     """Yield the scalar values of parsed JSON depth-first, with their paths, and None wherever the caller may yield.
 
-    items_of: yields the items of a list. finds_devices: whether the identifiers of an object claim its values.
+    items_of: yields the items of a list. finds_devices: whether an object's values are assigned to its identifiers.
     """
     pending: list[Iterator[Leaf | None]] = [iter([root])]
     count = 0
@@ -128,21 +135,31 @@ def _members_of(parent: Leaf, members: Members, *, finds_devices: bool) -> Itera
         parent.list_length,
         parent.time_ns,
     )
-    claim = _claim_within(parent.claim, members) if finds_devices and not is_optional else parent.claim
+    assignment = (
+        _assignment_within(parent.assignment, members)
+        if finds_devices and not is_optional
+        else parent.assignment
+    )
     for key, inner in with_quality(members):
-        leaf = Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns, claim)
+        leaf = Leaf(sensor, prefix + key, key, inner, is_optional, length, time_ns, assignment)
         if parent.is_tag:
             leaf.is_tag = plain_key(key) in VALUE_KEYS
         yield leaf
 
 
-def _claim_within(outer: Claim, members: Members) -> Claim:
-    """Return the claim of an object's values: its identifiers, after those of the objects around it."""
+def _assignment_within(outer: Assignment, members: Members) -> Assignment:
+    """Return the assignment of an object's values: its identifiers, after those of the objects around it."""
     found = sorted(
-        (key, claiming_identifier(key, value)) for key, value in members[:MEMBERS_MAX] if is_claiming_key(key)
+        (key, assigning_identifier(key, value))
+        for key, value in members[:MEMBERS_MAX]
+        if is_assigning_key(key)
     )
     own = [text for _, text in found if text]
-    return Claim(shortened(",".join(filter(None, (outer.device, *own))), DEVICE_BYTES_MAX)) if own else outer
+    return (
+        Assignment(shortened(",".join(filter(None, (outer.device, *own))), DEVICE_BYTES_MAX))
+        if own
+        else outer
+    )
 
 
 def name_part(key: str, text: str) -> str:

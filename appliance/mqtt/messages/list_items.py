@@ -34,7 +34,7 @@ from appliance.mqtt.messages.parsed import Value, WantedText
 from appliance.mqtt.messages.text_rules import why_unfit
 from appliance.names.from_tags import metric_name
 from appliance.names.twins import device_twin
-from appliance.state.descriptions.claims import Claim
+from appliance.state.descriptions.assignments import Assignment
 from appliance.state.settings.topic_keys import TopicKeys, plain_key
 from appliance.times.time_slice import Steps
 
@@ -212,10 +212,10 @@ class ListItems:
         owner = self._labels.owner_of(list(_first_series(place)))
         if owner == path:
             # It may have got a name too, while it stood at another index.
-            return _claimed(place, path)
+            return _assigned(place, path)
         if self._has_series(leaves):
             self.name_keys.update(item.labelled.name_keys)
-            return _claimed(leaves, path)
+            return _assigned(leaves, path)
         is_beside_name = bool(item.name) and item.label.is_only_texts and not item.namesake_count
         if is_beside_name and item.has_full_name and (item.time_ns is None or item.label.is_condition):
             return place
@@ -223,13 +223,13 @@ class ListItems:
             has_index = place[0] is item.position or bool(item.namesake_count)
             is_shifted = has_index and self._may_be_shifted(item, place[0], has_grown=has_grown)
             if owner == "" and not is_shifted and self._owners.setdefault(place[0].series, path) == path:
-                return _claimed(place, path)
+                return _assigned(place, path)
             if not has_index or (item.position.list_length == 1 and not is_shifted):
                 # The label may be a state that has changed, so the alarms of the place must go on seeing the values.
                 leaves = _in_twin(place, item.labelled.name.removeprefix(f"{item.name}."))
         if self._has_series(leaves) or self._reserve_label(base.sensor, path, self._labels):
             self.name_keys.update(item.labelled.name_keys)
-            return _claimed(leaves, path)
+            return _assigned(leaves, path)
         self.has_excess_labels = True
         if item.time_ns is not None and not item.name:
             # So many labels are those of a logger's rows. A long list by position would be left out as a forecast.
@@ -274,18 +274,18 @@ class ListItems:
 def _whole(item: Item, base: Leaf) -> Leaf:
     path = ".".join(filter(None, (base.path, item.name)))
     return Leaf(
-        base.sensor, path, "", item.members, True, base.list_length, item.position.time_ns, base.claim
+        base.sensor, path, "", item.members, True, base.list_length, item.position.time_ns, base.assignment
     )
 
 
-def _claimed(leaves: list[Leaf], path: str) -> list[Leaf]:
-    return [replace(leaf, claim=Claim(leaf.claim.device, path)) for leaf in leaves]
+def _assigned(leaves: list[Leaf], path: str) -> list[Leaf]:
+    return [replace(leaf, assignment=Assignment(leaf.assignment.device, path)) for leaf in leaves]
 
 
 def _in_twin(leaves: list[Leaf], label: str) -> list[Leaf]:
     """Move leaves to the twin for a label. Its name has their device too, so they need no further twin."""
-    twin = device_twin(leaves[0].sensor, ",".join(filter(None, (leaves[0].claim.device, label))))
-    return [replace(leaf, sensor=twin, claim=Claim()) for leaf in leaves]
+    twin = device_twin(leaves[0].sensor, ",".join(filter(None, (leaves[0].assignment.device, label))))
+    return [replace(leaf, sensor=twin, assignment=Assignment()) for leaf in leaves]
 
 
 def _first_series(roots: list[Leaf]) -> Iterator[Series]:

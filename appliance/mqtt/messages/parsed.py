@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA
 from appliance.ingest.readings import Series
-from appliance.state.descriptions.claims import Claim
+from appliance.state.descriptions.assignments import Assignment
 
 EXAMPLES_MAX: Final = 200
 """The most omissions of one message that are kept as examples. The others are only counted."""
@@ -67,7 +67,7 @@ class ParsedMessage(Struct):
     identifiers: list[tuple[str, str]] = field(default_factory=list)
     """Paths and values that may name the sender, and keep nothing apart."""
 
-    claims: dict[Series, Claim] = field(default_factory=dict)
+    assignments: dict[Series, Assignment] = field(default_factory=dict)
     device_keys: set[str] = field(default_factory=set)
     item_keys: set[str] = field(default_factory=set)
     """The keys whose values tell its devices and its items apart."""

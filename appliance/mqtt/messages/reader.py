@@ -22,7 +22,7 @@ from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.messages.declared_keys import declared_object
 from appliance.mqtt.messages.devices import (
     SHELLY_EVENTS,
-    claiming_identifier,
+    assigning_identifier,
     device_of,
     is_domoticz,
     is_gateway,
@@ -76,7 +76,7 @@ from appliance.mqtt.messages.text_rules import (
 from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log, is_own_topic
 from appliance.names.from_tags import metric_name, sensor_name, shortened
 from appliance.names.twins import DEVICE_BYTES_MAX
-from appliance.state.descriptions.claims import NO_CLAIM, Claim
+from appliance.state.descriptions.assignments import NO_ASSIGNMENT, Assignment
 from appliance.state.settings.topic_keys import TopicKeys
 from appliance.times.time_slice import ITEMS_PER_STEP, Steps, finish
 
@@ -171,14 +171,14 @@ class MessageReader:
     ) -> None:
         """Prepare for one message.
 
-        keys: the owner's declaration for the topic. labels: None if the cluster cannot record claims.
+        keys: the owner's declaration for the topic. labels: None if the cluster cannot record assignments.
         """
         self._keys = keys
-        self._finds_claims = labels is not None and keys is None
+        self._finds_assignments = labels is not None and keys is None
         self._may_be_shared = keys is None and not is_own_topic(topic)
         """Whether several devices may send on the topic, and nothing but their identifiers tells them apart."""
 
-        self._finds_devices = self._finds_claims and self._may_be_shared
+        self._finds_devices = self._finds_assignments and self._may_be_shared
         self._topic = topic
         self._payload = payload
         self._now_ns = now_ns
@@ -192,8 +192,8 @@ class MessageReader:
         self._is_state = False
         self._has_relayed = False
         self._listed_senders: list[tuple[str, str]] = []
-        self._claiming: list[Leaf] = []
-        self._tags_claim = NO_CLAIM
+        self._assigning: list[Leaf] = []
+        self._tags_assignment = NO_ASSIGNMENT
         self._other_content = ""
         """The kind of the message, such as COMMAND, if it is not meant to hold readings. Otherwise empty."""
 
@@ -320,8 +320,8 @@ class MessageReader:
         device = device_of(self._topic, content)
         if self._finds_devices:
             tags = identifying_tags(content)
-            self._tags_claim = (
-                Claim(shortened(",".join(tags.values()), DEVICE_BYTES_MAX)) if tags else NO_CLAIM
+            self._tags_assignment = (
+                Assignment(shortened(",".join(tags.values()), DEVICE_BYTES_MAX)) if tags else NO_ASSIGNMENT
             )
             self.found.device_keys.update(tags)
         if is_domoticz(self._topic, content):
@@ -345,7 +345,7 @@ class MessageReader:
             )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(leaves, time_ns)
-        if self._may_be_shared and not self.found.claims:
+        if self._may_be_shared and not self.found.assignments:
             self.found.identifiers += possible_senders(content)
         self.found.ahead_ns = ahead_ns
         self._check_count()
@@ -397,11 +397,11 @@ class MessageReader:
         self._optional_texts = []
         self._dated_texts = {}
         self._listed_senders = []
-        self._claiming = []
+        self._assigning = []
         self.items.position_names.clear()
         dated_paths: set[str] = set()
         further_rows: list[Leaf] = []
-        root = Leaf(sensor, path, path, content, claim=self._tags_claim)
+        root = Leaf(sensor, path, path, content, assignment=self._tags_assignment)
         for leaf in leaves_of(root, partial(self._items_of, root), finds_devices=self._finds_devices):
             if leaf is None:
                 yield
@@ -472,31 +472,31 @@ class MessageReader:
 
         The id of a Shelly's event is only an input's number.
         """
-        if self._tags_claim.device and leaf.path == f"{TAGS}.{leaf.key}":
+        if self._tags_assignment.device and leaf.path == f"{TAGS}.{leaf.key}":
             return
-        if self._is_claiming(leaf):
-            if len(self._claiming) < IDENTIFIERS_MAX:
-                self._claiming.append(leaf)
+        if self._is_assigning(leaf):
+            if len(self._assigning) < IDENTIFIERS_MAX:
+                self._assigning.append(leaf)
             return
         kept = self._listed_senders if leaf.is_optional else self.found.identifiers
         is_input = leaf.is_optional and leaf.key == "id" and self._topic.endswith(SHELLY_EVENTS)
         if len(kept) < IDENTIFIERS_MAX and not is_input and (sender := sender_of(leaf.key, leaf.value)):
             kept.append((leaf.path, sender))
 
-    def _is_claiming(self, leaf: Leaf) -> bool:
+    def _is_assigning(self, leaf: Leaf) -> bool:
         """Return whether a leaf is an identifier that keeps the other values of its object apart."""
         return (
-            self._finds_devices and not leaf.is_optional and bool(claiming_identifier(leaf.key, leaf.value))
+            self._finds_devices and not leaf.is_optional and bool(assigning_identifier(leaf.key, leaf.value))
         )
 
     def _note_identifiers(self) -> None:
         """Record the keys that keep values apart, and the identifiers that do not, as `meta.deviceId` beside `data`."""
-        devices = {claim.device for claim in self.found.claims.values()}
-        for leaf in self._claiming:
-            if any(device.startswith(leaf.claim.device) for device in devices):
+        devices = {assignment.device for assignment in self.found.assignments.values()}
+        for leaf in self._assigning:
+            if any(device.startswith(leaf.assignment.device) for device in devices):
                 self.found.device_keys.add(leaf.key)
             else:
-                self.found.identifiers.append((leaf.path, claiming_identifier(leaf.key, leaf.value)))
+                self.found.identifiers.append((leaf.path, assigning_identifier(leaf.key, leaf.value)))
 
     def _note_text(self, leaf: Leaf) -> None:
         """Collect a leaf as a candidate for storing as text.
@@ -537,7 +537,7 @@ class MessageReader:
                     self._keep(numbers, leaf, Value(series, leaf.number, leaf.time_ns or time_ns))
             if count % ITEMS_PER_STEP == 0:
                 yield
-        if self._claiming:
+        if self._assigning:
             self._note_identifiers()
         texts: dict[_Place, Value] = {}
         paths: set[str] = set()
@@ -574,8 +574,8 @@ class MessageReader:
             remark = "not stored: a later value has the same name"
             self.found.leave_out(left_out.REFUSED, leaf.path, earlier.content, remark)
         taken[place] = value
-        if leaf.claim is not NO_CLAIM and self._finds_claims and not self._is_claiming(leaf):
-            self.found.claims[value.series] = leaf.claim
+        if leaf.assignment is not NO_ASSIGNMENT and self._finds_assignments and not self._is_assigning(leaf):
+            self.found.assignments[value.series] = leaf.assignment
 
     def _is_reading(self, series: Series, leaf: Leaf) -> bool:
         """Return whether to store a numeric leaf.

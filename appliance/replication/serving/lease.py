@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from appliance.replication.serving.claims import SILENCE_NS, Claim, best_holder, rank
 from appliance.replication.serving.interfaces import Reply, Request, Result
+from appliance.replication.serving.lease_reports import SILENCE_NS, LeaseReport, best_holder, rank
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.times.retry_delay import RetryDelay
 
@@ -58,13 +58,13 @@ class View(Struct, frozen=True, kw_only=True):
     """Whether the node is alone, with data from another machine. Its original may run, and only ARP would show that."""
 
     has_majority: bool
-    has_all_claims: bool
-    """Whether the node has run with a majority for long enough to have the claims of the other nodes."""
+    has_all_reports: bool
+    """Whether the node has run with a majority for long enough to have the reports of the other nodes."""
 
     is_leaving: bool
     closed_port_count: int
-    claims: list[Claim]
-    """The recent claims of the other nodes."""
+    reports: list[LeaseReport]
+    """The recent reports of the other nodes."""
 
 
 class Lease:
@@ -132,7 +132,7 @@ class Lease:
         return now_ns - self._rival_since_ns if self.rival and self._rival_since_ns is not None else 0
 
     def resume(self, now_ns: int) -> None:
-        """Postpone taking the address without a majority, because this process has hung and missed claims."""
+        """Postpone taking the address without a majority, because this process has hung and missed reports."""
         self._vacant_ns = max(self._vacant_ns, now_ns + SILENCE_NS)
 
     def step(self, now_ns: int, view: View) -> Request | None:
@@ -201,7 +201,7 @@ class Lease:
         self.rival = rival
 
     def _observe(self, now_ns: int, view: View) -> None:
-        holder = best_holder(view.claims)
+        holder = best_holder(view.reports)
         if holder is not None:
             self._last_holder = holder.number
         if holder is not None or view.has_majority or self.is_wanted:
@@ -209,9 +209,9 @@ class Lease:
         if not (view.is_orphaned or self.is_wanted) and view.has_majority:
             self._free_ns = None
             self.rival = ""
-        others = {claim.number: claim.held_epoch is not None for claim in view.claims}
+        others = {report.number: report.held_epoch is not None for report in view.reports}
         has_yielded = any(held and not others.get(number) for number, held in self._others.items())
-        # A node that returns may have yielded already, before its first claim arrived.
+        # A node that returns may have yielded already, before its first report arrived.
         has_returned = bool(others.keys() - self._others.keys())
         if has_yielded or has_returned:
             # Devices on the other side of a partition may have learned that node's hardware address.
@@ -224,13 +224,13 @@ class Lease:
         has_expired = self._renewed_ns is not None and now_ns - self._renewed_ns >= LIFETIME_NS
         if has_expired or view.epoch > self._epoch:
             return True
-        if (other := best_holder(view.claims)) is not None:
+        if (other := best_holder(view.reports)) is not None:
             return rank(other.held_epoch or 0, other.number) > rank(self._epoch, view.number)
         if view.may_be_clone and self.rival:
             return True
         if view.has_majority or self._rival_since_ns is None:
             return False
-        # ARP carries no epoch. The first slot is left to the claims, in case the nodes connect again.
+        # ARP carries no epoch. The first slot is left to the reports, in case the nodes connect again.
         slot_count = 1 + sum(number > view.number for number in view.numbers)
         return self._asked_ns - self._rival_since_ns >= slot_count * YIELD_SLOT_NS
 
@@ -238,10 +238,10 @@ class Lease:
         if not self.can_hold(view) or self._renewed_ns is not None:
             return False
         if view.has_majority:
-            other = best_holder(view.claims)
+            other = best_holder(view.reports)
             return (
                 view.is_named
-                and view.has_all_claims
+                and view.has_all_reports
                 and (other is None or (other.held_epoch or 0) < view.epoch)
             )
         is_free = self._free_ns is not None and now_ns - self._free_ns < ASK_EVERY_NS
@@ -253,7 +253,7 @@ class Lease:
         The last holder gets no earlier slot, as it has gone silent.
         """
         before = [number for number in view.numbers if number < view.number and number != self._last_holder]
-        if any(claim.closed_port_count < view.closed_port_count for claim in view.claims):
+        if any(report.closed_port_count < view.closed_port_count for report in view.reports):
             # A node that devices could not reach waits for a whole round of slots.
             before += view.numbers
         silent_slot_ns = min(ASK_EVERY_NS, SILENT_SLOTS_NS // max(1, len(view.numbers) - 2))

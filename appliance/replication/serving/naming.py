@@ -7,7 +7,7 @@ ports, or as many and has the vote that the holder lacks. Sans-IO.
 from __future__ import annotations
 
 from appliance.model import MemberId
-from appliance.replication.serving.claims import SILENCE_NS, Claim, best_holder
+from appliance.replication.serving.lease_reports import SILENCE_NS, LeaseReport, best_holder
 from raftberry.internal.v1.settings_pb2 import ServingNode
 
 
@@ -17,14 +17,16 @@ class Naming:
         self._healthy_ns = 0
         """When the named node was named, or last held the address."""
 
-    def choose(self, now_ns: int, named: ServingNode, claims: list[Claim], me: MemberId) -> Claim | None:
-        """Return the claim of the node that the leader should name as the serving node, or None for no change.
+    def choose(
+        self, now_ns: int, named: ServingNode, reports: list[LeaseReport], me: MemberId
+    ) -> LeaseReport | None:
+        """Return the report of the node that the leader should name as the serving node, or None for no change.
 
-        claims: the recent ones, with this node's. Every node calls this regularly, so that a new leader need not begin
+        reports: the recent ones, with this node's. Every node calls this regularly, so that a new leader need not begin
         to wait.
         """
-        able = _most_suitable([claim for claim in claims if claim.is_able])
-        current = next((claim for claim in able if claim.is_of(named)), None)
+        able = _most_suitable([report for report in reports if report.is_able])
+        current = next((report for report in able if report.is_of(named)), None)
         is_holding = current is not None and current.held_epoch is not None
         if named != self._named or is_holding:
             self._named = named
@@ -43,12 +45,12 @@ class Naming:
         return (
             holder
             or restarted
-            or min(able, key=lambda claim: (claim.member_id != me, claim.number), default=None)
+            or min(able, key=lambda report: (report.member_id != me, report.number), default=None)
         )
 
 
-def _most_suitable(claims: list[Claim]) -> list[Claim]:
-    """Return the claims with the fewest broker ports that cannot be opened, and of those the voters if any."""
-    fewest = min((claim.closed_port_count for claim in claims), default=0)
-    reachable = [claim for claim in claims if claim.closed_port_count == fewest]
-    return [claim for claim in reachable if claim.is_voter] or reachable
+def _most_suitable(reports: list[LeaseReport]) -> list[LeaseReport]:
+    """Return the reports with the fewest broker ports that cannot be opened, and of those the voters if any."""
+    fewest = min((report.closed_port_count for report in reports), default=0)
+    reachable = [report for report in reports if report.closed_port_count == fewest]
+    return [report for report in reachable if report.is_voter] or reachable

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from appliance.replication.parts import NodeParts
-from appliance.replication.serving.claims import SILENCE_NS
 from appliance.replication.serving.lease import View
+from appliance.replication.serving.lease_reports import SILENCE_NS
 from appliance.replication.serving.uncommitted import uncommitted_operations
 from raftberry.internal.v1.settings_pb2 import ServingNode
 
@@ -32,7 +32,7 @@ class StandIn:
         self._is_named_in_log: bool | None = None
 
     def resume(self, now_ns: int) -> None:
-        """Restart the wait before standing in, because this process has hung and missed claims."""
+        """Restart the wait before standing in, because this process has hung and missed reports."""
         self._alone_ns = now_ns
 
     def end(self, now_ns: int) -> None:
@@ -57,26 +57,26 @@ class StandIn:
         return self._epoch
 
     def _is_first(self, view: View, named: ServingNode) -> bool:
-        """Return whether this member is first in line to stand in, among the nodes whose claims it gets."""
-        # A claim is a sign of life. A connection is none: a process that hangs keeps it.
+        """Return whether this member is first in line to stand in, among the nodes whose reports it gets."""
+        # A report is a sign of life. A connection is none: a process that hangs keeps it.
         if view.number not in view.numbers:
             return False
-        for claim in view.claims:
-            if claim.closed_port_count < view.closed_port_count:
+        for report in view.reports:
+            if report.closed_port_count < view.closed_port_count:
                 return False
-            has_priority = claim.member_id == named.member_id or claim.number < view.number
-            if has_priority and claim.closed_port_count == view.closed_port_count:
+            has_priority = report.member_id == named.member_id or report.number < view.number
+            if has_priority and report.closed_port_count == view.closed_port_count:
                 return False
         return True
 
     def _must_end(self, now_ns: int, view: View, named: ServingNode, epoch: int) -> bool:
         """Return whether to stop standing in, now that there is a majority: another node serves, or time is up.
 
-        The time limit is for a serving node whose claims do not arrive.
+        The time limit is for a serving node whose reports do not arrive.
         """
         return (
             named.epoch > epoch
-            or any(claim.is_of(named) for claim in view.claims)
+            or any(report.is_of(named) for report in view.reports)
             or now_ns - self._lacked_majority_ns >= SILENCE_NS
         )
 

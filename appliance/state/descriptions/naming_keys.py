@@ -1,7 +1,7 @@
 """The keys of JSON by which the usual rules have told the devices and the items of an MQTT topic apart.
 
-A declaration replaces these rules, so it is checked against these keys. They are stored as the claim on a name that
-has no series, and so need no record of their own. Pure functions.
+A declaration replaces these rules, so it is checked against these keys. They are stored as the assignment of a name
+that has no series, and so need no record of their own. Pure functions.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple, Self
 
 from appliance.limits import NAME_BYTES_MAX
-from appliance.state.descriptions.claims import Claim
+from appliance.state.descriptions.assignments import Assignment
 
 KEYS_METRIC: Final = "$keys"
 
@@ -20,13 +20,15 @@ class NamingKeys(NamedTuple):
     of_items: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, claim: Claim) -> Self:
-        return cls(*(frozenset(filter(None, joined.split(","))) for joined in claim))
+    def of(cls, assignment: Assignment) -> Self:
+        return cls(*(frozenset(filter(None, joined.split(","))) for joined in assignment))
 
 
-def claim_with(claim: Claim, device_keys: Iterable[str], item_keys: Iterable[str]) -> Claim:
+def assignment_with(
+    assignment: Assignment, device_keys: Iterable[str], item_keys: Iterable[str]
+) -> Assignment:
     """Return the stored form of a topic's keys with further ones, as far as they fit."""
-    return Claim(_joined(claim.device, device_keys), _joined(claim.item, item_keys))
+    return Assignment(_joined(assignment.device, device_keys), _joined(assignment.item, item_keys))
 
 
 def _joined(joined: str, keys: Iterable[str]) -> str:

@@ -9,8 +9,8 @@ from appliance.tsdb.encoding.series_keys import Names, key_of
 
 TABLE: Final = "descriptions"
 
-CLAIM: Final = b"i"
-CLAIMS_BEGINNING: Final = b"j"
+ASSIGNMENT: Final = b"i"
+ASSIGNMENTS_BEGINNING: Final = b"j"
 DEVICE: Final = b"d"
 DEVICE_CHANGE: Final = b"c"
 FEED: Final = b"f"
@@ -37,8 +37,8 @@ def feed_key(names: Names) -> bytes:
     return FEED + key_of(*names)
 
 
-def claim_key(names: Names) -> bytes:
-    return CLAIM + key_of(*names)
+def assignment_key(names: Names) -> bytes:
+    return ASSIGNMENT + key_of(*names)
 
 
 def prices_key(names: Names) -> bytes:

@@ -1,4 +1,4 @@
-"""The table `descriptions`: the stored layers of descriptions, feeds, claims, views and prices. Loop thread only."""
+"""The table `descriptions`: the layers of descriptions, feeds, assignments, views and prices. Loop thread only."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from google.protobuf.message import DecodeError
 
 from appliance.errors import CorruptData, InvalidArgument
 from appliance.state.broker.record_set import RecordSet
-from appliance.state.descriptions.claims import ClaimTable
+from appliance.state.descriptions.assignments import AssignmentTable
 from appliance.state.descriptions.device_changes import DeviceChangeTable
 from appliance.state.descriptions.discovery import DiscoveryLayer
 from appliance.state.descriptions.feeds import FeedTable
 from appliance.state.descriptions.owner import OwnerLayer, WithRollUps
 from appliance.state.descriptions.prices import PriceTable, check_prices
 from appliance.state.descriptions.records import (
-    CLAIM,
-    CLAIMS_BEGINNING,
+    ASSIGNMENT,
+    ASSIGNMENTS_BEGINNING,
     DEVICE,
     DEVICE_CHANGE,
     FEED,
@@ -28,7 +28,7 @@ from appliance.state.descriptions.records import (
     TABLE,
     TOPIC,
     VIEW,
-    claim_key,
+    assignment_key,
     device_key,
     feed_key,
     prices_key,
@@ -61,8 +61,8 @@ DESCRIPTION_KINDS: Final = (
 )
 
 _KINDS: Final = (
-    CLAIM,
-    CLAIMS_BEGINNING,
+    ASSIGNMENT,
+    ASSIGNMENTS_BEGINNING,
     DEVICE,
     DEVICE_CHANGE,
     FEED,
@@ -85,7 +85,7 @@ class DescriptionTable:
         self.discovery = DiscoveryLayer(self.records)
         self.owner = OwnerLayer(self.records, series)
         self.feeds = FeedTable(self.records)
-        self.claims = ClaimTable(self.records)
+        self.assignments = AssignmentTable(self.records)
         self.views = ViewTable(self.records)
         self.prices = PriceTable(self.records)
         self.changes = DeviceChangeTable(self.records, self.owner)
@@ -96,7 +96,7 @@ class DescriptionTable:
         """Like `version`, but not raised by discovery messages, which keep coming in a busy street."""
 
     def apply(self, operation: command_pb2.Operation) -> int:
-        """Apply an operation. Return the number of topics, feeds or claims that did not fit. Raises NotApplied."""
+        """Apply an operation. Return the number of topics, feeds or assignments that did not fit. Raises NotApplied."""
         if operation.HasField("change_views"):
             self.views.apply(operation.change_views)
             return 0
@@ -106,8 +106,8 @@ class DescriptionTable:
         if operation.HasField("set_device_change"):
             self.changes.apply(operation.set_device_change)
             return 0
-        if operation.set_feeds.claims:
-            return self.claims.apply(operation.set_feeds.claims)
+        if operation.set_feeds.claims:  # the stored name of series assignments
+            return self.assignments.apply(operation.set_feeds.claims)
         if operation.HasField("set_feeds"):
             return self.feeds.apply(operation.set_feeds)
         if operation.HasField("set_discovery"):
@@ -161,13 +161,13 @@ class DescriptionTable:
         if kind == FEEDS_BEGINNING:
             self.feeds.first_ref = FeedsBeginning.FromString(record[1:]).first_ref
             return FEEDS_BEGINNING
-        if kind == CLAIM:
-            claim = SeriesClaim.FromString(record[1:])
-            self.claims.put(claim)
-            return claim_key((claim.sensor, claim.metric))
-        if kind == CLAIMS_BEGINNING:
-            self.claims.first_ref = FeedsBeginning.FromString(record[1:]).first_ref
-            return CLAIMS_BEGINNING
+        if kind == ASSIGNMENT:
+            assignment = SeriesClaim.FromString(record[1:])
+            self.assignments.put(assignment)
+            return assignment_key((assignment.sensor, assignment.metric))
+        if kind == ASSIGNMENTS_BEGINNING:
+            self.assignments.first_ref = FeedsBeginning.FromString(record[1:]).first_ref
+            return ASSIGNMENTS_BEGINNING
         if kind == VIEW:
             view = ViewRecord.FromString(record[1:])
             check_view(view)

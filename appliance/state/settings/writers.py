@@ -80,7 +80,7 @@ class Obstacle(Enum):
     """It held the series before, and a successor has not settled yet."""
 
 
-class Claim(NamedTuple):
+class WriterAssignment(NamedTuple):
     """A series that a writer holds from now on, and its new handovers if they change."""
 
     ref: int
@@ -205,34 +205,36 @@ class WriterTable:
         series = table.find(original, metric, is_text=key != key_of(sensor, metric))
         return series is not None and self.is_holder(writer, series.series_ref)
 
-    def claims(self, table: SeriesTable, writer: str, refs: Column, times: Column) -> list[Claim]:
+    def assignments(
+        self, table: SeriesTable, writer: str, refs: Column, times: Column
+    ) -> list[WriterAssignment]:
         """Return what a write changes here, for `take`. Raises ConditionFailed if a series has an obstacle."""
-        claims: list[Claim] = []
+        assignments: list[WriterAssignment] = []
         for ref, first_time in self.doubtful(writer, refs, times):
             if (series := series_by_ref(table, ref)) is None:
                 continue
             if self.obstacle(table, series, writer, first_time):
                 raise ConditionFailed(f"another database writes series {series.name}: nothing was written")
             if self.is_free(series):
-                claims.append(Claim(ref))
+                assignments.append(WriterAssignment(ref))
                 continue
             if self._is_same_source(table, series, writer):
                 # The name stays, or else the next site could take the series from the unnamed one.
                 if writer != UNNAMED_SITE:
-                    claims.append(Claim(ref))
+                    assignments.append(WriterAssignment(ref))
                 continue
             record = self._handed_to(series, writer)
             if record.handovers and not record.handovers[-1].HasField("first_unix_nano"):
                 record.handovers[-1].first_unix_nano = first_time
-                claims.append(Claim(ref, record))
-        return claims
+                assignments.append(WriterAssignment(ref, record))
+        return assignments
 
     # Changes
 
-    def take(self, table: SeriesTable, writer: str, claims: list[Claim]) -> None:
+    def take(self, table: SeriesTable, writer: str, assignments: list[WriterAssignment]) -> None:
         """Make a writer the holder of series."""
-        self._hold([claim.ref for claim in claims], mark_of(writer))
-        for ref, record in claims:
+        self._hold([assignment.ref for assignment in assignments], mark_of(writer))
+        for ref, record in assignments:
             if record is not None:
                 self._put(ref, record)
             elif (series := series_by_ref(table, ref)) and split_twin(series.sensor)[1] == writer:
@@ -268,7 +270,7 @@ class WriterTable:
             before = handover.repeated if handover.HasField("repeated") else sent
             handover.repeated.first_unix_nano = min(before.first_unix_nano, sent.first_unix_nano)
             handover.repeated.last_unix_nano = max(before.last_unix_nano, sent.last_unix_nano)
-            self.take(table, writer, [Claim(series.series_ref, record)])
+            self.take(table, writer, [WriterAssignment(series.series_ref, record)])
         elif change.step != ChangeHandovers.REPEAT and obstacle in (Obstacle.OVERLAPS, Obstacle.CROWDED):
             self._begin_move(series, writer, change.step)
         else:

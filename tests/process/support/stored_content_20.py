@@ -56,7 +56,7 @@ def write_content_20(node: Node, part: str, *, is_first: bool) -> None:
     name, channel = PREFIX + part, node.channel
     cluster_pb2_grpc.ClusterServiceStub(channel).SetClusterName(cluster_pb2.SetClusterNameRequest(name=name))
     _write_alarms(node, name, 60 * SECOND_NS if is_first else 30 * DAY_NS)
-    _write_claims(node, name)
+    _write_assignments(node, name)
     _write_twin_under_policy(channel, name)
     _write_corrected_position(channel, name)
     _write_rights(node, name)
@@ -116,8 +116,8 @@ def check_recorded_20(answers: dict[str, Any], parts: Sequence[str]) -> None:
     assert readings[f"{PREFIX}long/widened"][str(FIRST_TIME + DAY_NS)] == ("1.0" if parts[1:] else "1")
 
 
-def check_claims_and_successors(node: Node, part: str) -> None:
-    """Write on. The stored claims, declarations and handovers decide which series each message or line gets."""
+def check_assignments_and_successors(node: Node, part: str) -> None:
+    """Write on. The stored assignments, declarations and handovers decide which series each message or line gets."""
     name = PREFIX + part
     _publish(
         node,
@@ -150,7 +150,7 @@ def _publish(node: Node, *messages: tuple[str, dict[str, object]]) -> None:
     stub.SetBroker(mqtt_pb2.SetBrokerRequest(settings=before))
 
 
-def _write_claims(node: Node, name: str) -> None:
+def _write_assignments(node: Node, name: str) -> None:
     """Let two devices share a topic, and declare the key that names the messages of another."""
     stub = mqtt_pb2_grpc.MqttServiceStub(node.channel)
     for topic in ("declared", "deleted"):

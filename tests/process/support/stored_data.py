@@ -53,7 +53,11 @@ from tests.process.support.stored_content import (
     write_settings,
 )
 from tests.process.support.stored_content_19 import check_holders, describe_19, write_content_19
-from tests.process.support.stored_content_20 import check_claims_and_successors, describe_20, write_content_20
+from tests.process.support.stored_content_20 import (
+    check_assignments_and_successors,
+    describe_20,
+    write_content_20,
+)
 from tests.process.support.upgrading import program_in
 from tests.process.support.writers import FIRST_TIME
 
@@ -194,7 +198,7 @@ class Stored:
         if self.level >= features.V0_9:
             check_holders(node, part)
         if self.level >= features.V0_10:
-            check_claims_and_successors(node, part)
+            check_assignments_and_successors(node, part)
 
     def check_hash(self, name: str) -> set[str]:
         """Replay the log of a killed directory, and compare the hash with the release's. Return the kinds in it."""

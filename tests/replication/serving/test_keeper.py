@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.replication.scheduler import NEVER, SLACK_NS
-from appliance.replication.serving.claims import CLAIM_EVERY_NS
 from appliance.replication.serving.interfaces import Duty
 from appliance.replication.serving.keeper import DISK_STALL_NS, LISTEN_NS, POLL_EVERY_NS
+from appliance.replication.serving.lease_reports import REPORT_EVERY_NS
 from appliance.state.settings.operations import delete_address, set_address, set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.replication.serving.world import ADDRESS, Machine, World
@@ -69,11 +69,11 @@ def test_a_node_looks_often_only_while_a_time_out_is_near(has_address: bool) -> 
         pauses_ns.append(other.scheduler.next_run_ns - world.now_ns)
 
     world.run(2, note_pause)
-    assert max(pauses_ns) == CLAIM_EVERY_NS + SLACK_NS
+    assert max(pauses_ns) == REPORT_EVERY_NS + SLACK_NS
     serving.cut_power()
     cut_ns = world.now_ns
-    while other.keeper._claims.others(in_ns=POLL_EVERY_NS) == other.keeper._claims.others():
-        assert world.now_ns - cut_ns < 100 * CLAIM_EVERY_NS, "the claim never times out"
+    while other.keeper._reports.others(in_ns=POLL_EVERY_NS) == other.keeper._reports.others():
+        assert world.now_ns - cut_ns < 100 * REPORT_EVERY_NS, "the report never times out"
         world.run(0.05, note_pause)
     assert pauses_ns[-1] <= POLL_EVERY_NS
 

@@ -151,7 +151,7 @@ class Machine:
             frame = peer_pb2.Frame(boot_count=self.boot_count)
             fill(frame)
             arrival_ns = self.world.now_ns + self.world.rng.randrange(2) * STEP_NS
-            other.inbox.append((arrival_ns, lambda: other.keeper.on_claim(self.me.member_id, frame)))
+            other.inbox.append((arrival_ns, lambda: other.keeper.on_lease_report(self.me.member_id, frame)))
         return True
 
     # the setter

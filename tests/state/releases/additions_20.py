@@ -14,7 +14,9 @@ from appliance.times.nanoseconds import TIME_MIN
 TWIN = device_twin("a", "k")
 
 OPERATIONS = {
-    "a removed claim": lambda one: any(not (claim.device or claim.item) for claim in one.set_feeds.claims),
+    "a removed assignment": lambda one: any(
+        not (claim.device or claim.item) for claim in one.set_feeds.claims
+    ),
     "a deleted declaration": lambda one: one.change_settings.delete_topic_keys,
     "a mute of what fires": lambda one: one.mute_alarm.only_firing,
     "a mute of a sensor": lambda one: one.mute_alarm.sensor and not one.mute_alarm.metric,
@@ -59,8 +61,8 @@ def _has_instance(test):
 
 
 RECORDS = {
-    "a claim": lambda state: state.descriptions.claims.by_sensor,
-    "the beginning of claims": lambda state: state.descriptions.claims.first_ref,
+    "an assignment": lambda state: state.descriptions.assignments.by_sensor,
+    "the beginning of assignments": lambda state: state.descriptions.assignments.first_ref,
     "declared keys": lambda state: state.settings.topic_keys,
     "the cluster's name": lambda state: state.settings.cluster_name,
     "a twin under its original's alarm": lambda state: any(

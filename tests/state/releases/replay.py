@@ -146,8 +146,8 @@ SMALL_LIMITS = {
     "HOME_VIEWS_MAX": 1, "PRICED_METERS_MAX": 2, "TOMBSTONES_MAX": 2, "SPOOL_WRITERS_MAX": 2,
     "PRODUCER_DETAILS_MAX": 280, "TOKENS_MAX": 3, "SCOPES_TOTAL_BYTES_MAX": 4, "INVITES_MAX": 2, "LOGINS_MAX": 3,
     "MQTT_USERS_MAX": 3, "MQTT_USERS_BYTES_MAX": 16, "MQTT_FILTERS_MAX": 3, "MQTT_IGNORED_BYTES_MAX": 7,
-    "FORWARD_COMMAND_POSITIONS_MAX": 2, "HANDOVERS_MAX": 3, "HOLES_MAX": 2, "CLAIMS_BYTES_MAX": 400,
-    "EXTRA_MARKS_MAX": 4,
+    "FORWARD_COMMAND_POSITIONS_MAX": 2, "HANDOVERS_MAX": 3, "HOLES_MAX": 2, "EXTRA_MARKS_MAX": 4,
+    "ASSIGNMENTS_BYTES_MAX": 400, "CLAIMS_BYTES_MAX": 400,  # one limit, which 0.10.0 knows by the second name
 }  # fmt: skip
 STATE_TABLES = (
     "access", "alarms", "broker", "corrections", "descriptions", "keys", "outcomes", "policies", "producers",

@@ -1,4 +1,4 @@
-"""The claims about address and broker that each node sends the others, twice a second and after a change."""
+"""The lease reports about address and broker that each node sends the others, twice a second and after a change."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from appliance.model import MemberId
 from appliance.times.nanoseconds import MILLISECOND_NS
 from raftberry.internal.v1.settings_pb2 import ServingNode
 
-CLAIM_EVERY_NS: Final = 500 * MILLISECOND_NS
-"""Five claims fit into SILENCE_NS, so that a late one moves nothing."""
+REPORT_EVERY_NS: Final = 500 * MILLISECOND_NS
+"""Five reports fit into SILENCE_NS, so that a late one moves nothing."""
 
 SILENCE_NS: Final = 2_500 * MILLISECOND_NS
-"""The time after which a node that sends no claim counts as dead. An election and a short hang fit into it."""
+"""The time after which a node that sends no report counts as dead. An election and a short hang fit into it."""
 
 
-class Claim(Struct, frozen=True, kw_only=True):
-    """A node's heartbeat about the shared address and the broker: what it holds, and what it could take."""
+class LeaseReport(Struct, frozen=True, kw_only=True):
+    """A node's heartbeat about the shared address and the broker: what it holds, and what it could take.
+
+    It is sent as `AddressClaim`.
+    """
 
     member_id: MemberId
     number: int
@@ -44,10 +47,10 @@ class Claim(Struct, frozen=True, kw_only=True):
     """The number of the broker's ports that the node cannot open, as when a Mosquitto has them."""
 
     def is_of(self, named: ServingNode) -> bool:
-        """Return whether this claim comes from the member and boot that the log names as the serving node."""
+        """Return whether this report comes from the member and boot that the log names as the serving node."""
         return (self.member_id, self.boot_count) == (named.member_id, named.boot_count)
 
-    def for_broker(self) -> Claim:
+    def for_broker(self) -> LeaseReport:
         """Return a copy with the broker's values in the address fields, so that the same rules choose its node."""
         return replace(self, is_able=self.can_serve, held_epoch=self.served_epoch)
 
@@ -57,7 +60,7 @@ def rank(held_epoch: int, number: int) -> tuple[int, int]:
     return held_epoch, -number
 
 
-def best_holder(claims: list[Claim]) -> Claim | None:
-    """Return the claim of the highest rank among those that hold the address, or None."""
-    holders = [claim for claim in claims if claim.held_epoch is not None]
-    return max(holders, key=lambda claim: rank(claim.held_epoch or 0, claim.number), default=None)
+def best_holder(reports: list[LeaseReport]) -> LeaseReport | None:
+    """Return the report of the highest rank among those that hold the address, or None."""
+    holders = [report for report in reports if report.held_epoch is not None]
+    return max(holders, key=lambda report: rank(report.held_epoch or 0, report.number), default=None)
