@@ -18,7 +18,7 @@ from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.retention.watched_windows import watched_widths
 from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
-from appliance.tsdb.corrections import SeriesCorrections, stretch_at
+from appliance.tsdb.corrections import SeriesCorrections, interval_at
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 from appliance.tsdb.series.row import Series
@@ -132,10 +132,10 @@ def range_warning(alarms: AlarmTable, series: SeriesCorrections) -> str:
 
 def _out_of_range(rule: Rule, series: SeriesCorrections) -> str:
     """Return a warning if the open-ended range correction hides every value that violates the rule, or ""."""
-    stretch = stretch_at(series.stretches, TIME_MAX)
-    if stretch is None or rule.condition not in (Condition.ABOVE, Condition.BELOW):
+    interval = interval_at(series.intervals, TIME_MAX)
+    if interval is None or rule.condition not in (Condition.ABOVE, Condition.BELOW):
         return ""
-    low, high = sorted(map(stretch.converted, (stretch.low, stretch.high)))
+    low, high = sorted(map(interval.converted, (interval.low, interval.high)))
     edge = high if rule.condition is Condition.ABOVE else low
     if rule.is_bad(edge, was_bad=False):
         return ""

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from appliance.names.roll_ups import roll_up_metric
 from appliance.state.written import Written, WrittenRun
 from appliance.times.nanoseconds import TIME_MAX
-from appliance.tsdb.corrections import Corrections, SeriesCorrections, Stretch
+from appliance.tsdb.corrections import Corrections, Interval, SeriesCorrections
 from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, concatenate
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
 from appliance.tsdb.encoding.series_keys import AT_SIGN, SeriesKey, is_text_key, key_of, names_of
@@ -74,17 +74,17 @@ class CorrectedRuns:
         converts = own.converts and not (name and name.statistic == "count")
         values = stored.values.astype(np.float64 if converts else stored.values.dtype)
         is_shown = np.zeros(len(values), np.bool_)
-        for stretch in _stretches_of(own, stored):
-            is_within = (stretch.first <= stored.times) & (stored.times <= stretch.last)
-            converting = stretch
+        for interval in _intervals_of(own, stored):
+            is_within = (interval.first <= stored.times) & (stored.times <= interval.last)
+            converting = interval
             if name:
-                statistic, converting = stored_statistic(stretch, name.statistic)
-                is_within &= self._whole_windows(sensor, name, stretch, stored)
+                statistic, converting = stored_statistic(interval, name.statistic)
+                is_within &= self._whole_windows(sensor, name, interval, stored)
                 if statistic != name.statistic:
                     is_within &= ~np.isnan(swapped := self._statistic(sensor, name, statistic, stored))
                     values[is_within] = swapped[is_within]
             else:
-                is_within &= ~stretch.hides(stored.values)
+                is_within &= ~interval.hides(stored.values)
             if converts:
                 values[is_within] = converting.converted(values[is_within])
             is_shown |= is_within
@@ -102,14 +102,14 @@ class CorrectedRuns:
         return name if name and (sensor, name.source) in self._corrections.by_names else None
 
     def _whole_windows(
-        self, sensor: str, name: RollUpName, stretch: Stretch, windows: Columns
+        self, sensor: str, name: RollUpName, interval: Interval, windows: Columns
     ) -> NDArray[np.bool_]:
-        """Return which windows end within a stretch, and have no reading that it hides."""
-        last = name.windows.begin_of(stretch.last + 1) - 1 if stretch.last < TIME_MAX else TIME_MAX
+        """Return which windows end within an interval, and have no reading that it hides."""
+        last = name.windows.begin_of(interval.last + 1) - 1 if interval.last < TIME_MAX else TIME_MAX
         is_whole: NDArray[np.bool_] = windows.times <= last
-        if stretch.has_limits:
-            is_whole &= self._statistic(sensor, name, "min", windows) >= stretch.low
-            is_whole &= self._statistic(sensor, name, "max", windows) <= stretch.high
+        if interval.has_limits:
+            is_whole &= self._statistic(sensor, name, "min", windows) >= interval.low
+            is_whole &= self._statistic(sensor, name, "max", windows) <= interval.high
         return is_whole
 
     def _statistic(
@@ -140,9 +140,9 @@ def _columns(run: WrittenRun) -> Columns:
     return Columns(np.frombuffer(times, np.int64), np.frombuffer(values, dtype))
 
 
-def _stretches_of(own: SeriesCorrections, stored: Columns) -> list[Stretch]:
-    """Return the stretches from the earliest reading's to the latest's, whole."""
+def _intervals_of(own: SeriesCorrections, stored: Columns) -> list[Interval]:
+    """Return the intervals from the earliest reading's to the latest's, whole."""
     if not len(stored.times):
         return []
     first, last = int(stored.times.min()), int(stored.times.max())
-    return [stretch for stretch in own.stretches if stretch.first <= last and first <= stretch.last]
+    return [interval for interval in own.intervals if interval.first <= last and first <= interval.last]

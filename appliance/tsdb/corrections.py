@@ -1,4 +1,4 @@
-"""Corrections, and the stretches of time into which they cut a series.
+"""Corrections, and the intervals of time into which they cut a series.
 
 Invariant: stored readings never change. Corrections apply in the order strike, range, convert (the oldest first),
 continue, new-meter. So a strike, a range or a convert concerns only the readings that its own series stores. All values
@@ -141,7 +141,7 @@ class Correction(Struct, frozen=True):
             raise InvalidArgument("factor", "0 would make all values the same; a strike hides them")
 
 
-class Stretch(NamedTuple):
+class Interval(NamedTuple):
     """A span in which all readings come from one stored series, and are corrected alike. Both ends are included.
 
     low, high: the limits of stored numbers. conversions: pairs of factor and offset, in their order.
@@ -173,19 +173,19 @@ class Stretch(NamedTuple):
         return values
 
 
-def stretch_at(stretches: tuple[Stretch, ...], time: int) -> Stretch | None:
-    """Return the stretch that contains a time, or None if readings at that time are hidden."""
-    index = bisect_right(stretches, time, key=attrgetter("first")) - 1
-    return stretches[index] if index >= 0 and time <= stretches[index].last else None
+def interval_at(intervals: tuple[Interval, ...], time: int) -> Interval | None:
+    """Return the interval that contains a time, or None if readings at that time are hidden."""
+    index = bisect_right(intervals, time, key=attrgetter("first")) - 1
+    return intervals[index] if index >= 0 and time <= intervals[index].last else None
 
 
-def stretches_within(stretches: tuple[Stretch, ...], first: int, last: int) -> Iterator[Stretch]:
-    """Yield the stretches that overlap first <= time <= last, clipped to it."""
-    for index in range(bisect_right(stretches, first - 1, key=attrgetter("last")), len(stretches)):
-        stretch = stretches[index]
-        if max(stretch.first, first) > last:
+def intervals_within(intervals: tuple[Interval, ...], first: int, last: int) -> Iterator[Interval]:
+    """Yield the intervals that overlap first <= time <= last, clipped to it."""
+    for index in range(bisect_right(intervals, first - 1, key=attrgetter("last")), len(intervals)):
+        interval = intervals[index]
+        if max(interval.first, first) > last:
             return
-        yield stretch._replace(first=max(stretch.first, first), last=min(stretch.last, last))
+        yield interval._replace(first=max(interval.first, first), last=min(interval.last, last))
 
 
 class SeriesCorrections:
@@ -205,8 +205,8 @@ class SeriesCorrections:
         )
 
     @cached_property
-    def stretches(self) -> tuple[Stretch, ...]:
-        """The stretches of the series' own readings, in order of time. Struck spans lie between them."""
+    def intervals(self) -> tuple[Interval, ...]:
+        """The intervals of the series' own readings, in order of time. Struck spans lie between them."""
         spans = [
             (correction.span, correction)
             for correction in self.corrections
@@ -229,7 +229,7 @@ class SeriesCorrections:
                 conversions = tuple(
                     (correction.factor, correction.offset or 0.0) for correction in met if correction.factor
                 )
-                found.append(Stretch(first, end - 1, self.names, low, high, conversions))
+                found.append(Interval(first, end - 1, self.names, low, high, conversions))
         return tuple(found)
 
     @cached_property
@@ -241,10 +241,10 @@ class SeriesCorrections:
 
     def shown(self, time: int, value: float | int, *, is_text: bool = False) -> float | int | None:
         """Return a stored reading's value after the corrections, or None if they hide it."""
-        stretch = stretch_at(self.stretches, time)
-        if stretch is None or (not is_text and stretch.hides(float(value))):
+        interval = interval_at(self.intervals, time)
+        if interval is None or (not is_text and interval.hides(float(value))):
             return None
-        return stretch.converted(float(value)) if self.converts and not is_text else value
+        return interval.converted(float(value)) if self.converts and not is_text else value
 
 
 class Link(NamedTuple):
@@ -302,15 +302,15 @@ class Corrections:
             chain.append(self.of_series(continuation.old_names))
         return chain
 
-    def stretches(self, names: Names) -> tuple[Stretch, ...]:
+    def intervals(self, names: Names) -> tuple[Interval, ...]:
         """Split a series' history, with the older series that it continues, into spans in the order of time.
 
         Each span names the stored series to read, and the limits and conversions that apply to it.
         """
         return tuple(
-            stretch
+            interval
             for link in reversed(list(self.links(names)))
-            for stretch in stretches_within(link.series.stretches, TIME_MIN, link.end - 1)
+            for interval in intervals_within(link.series.intervals, TIME_MIN, link.end - 1)
         )
 
     def new_meters(self, names: Names) -> tuple[int, ...]:

@@ -40,7 +40,7 @@ def compare(job: RollUpJob, prepared: list[Prepared]) -> Comparison:
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         taken, cut = (
-            _limit_to_stretch(job, prepared, raw_store) if job.stretch_readings else (job.drops, set())
+            _limit_to_interval(job, prepared, raw_store) if job.readings_per_interval else (job.drops, set())
         )
         drops = {(drop.sensor, drop.metric): drop for drop in taken}
         prepared = [roll_up for roll_up in prepared if roll_up.name in drops]
@@ -79,13 +79,13 @@ def _limit_for_increases(widths: list[Prepared], store: StoredReadings, before: 
     return before
 
 
-def _limit_to_stretch(
+def _limit_to_interval(
     job: RollUpJob, prepared: list[Prepared], store: StoredReadings
 ) -> tuple[list[Drop], set[Names]]:
     """Return the drops that fit into the round, and the series of those cut short. The rest joins `drop_again`."""
     taken: list[Drop] = []
     cut: set[Names] = set()
-    readings_left = job.stretch_readings
+    readings_left = job.readings_per_interval
     for drop in job.drops:
         name = drop.sensor, drop.metric
         if readings_left <= 0:
@@ -96,7 +96,7 @@ def _limit_to_stretch(
             (_needed_from(job, roll_up, store, drop.before) for roll_up in widths), default=drop.before
         )
         if widths:
-            end, count = _first_stretch(widths, store, job.stretch_readings)
+            end, count = _first_interval(widths, store, job.readings_per_interval)
             readings_left -= count
             if end < before:
                 before = end
@@ -110,7 +110,7 @@ def _limit_to_stretch(
 
 
 def _needed_from(job: RollUpJob, roll_up: Prepared, store: StoredReadings, before: int) -> int:
-    """Limit a drop so that the readings stay on which the next stretch's time means and increases depend."""
+    """Limit a drop so that the readings stay on which the next interval's time means and increases depend."""
     if roll_up.due_from is None:
         return before
     last = SeriesReader(roll_up.raw, store).last_before(roll_up.due_from, 1).times
@@ -118,15 +118,15 @@ def _needed_from(job: RollUpJob, roll_up: Prepared, store: StoredReadings, befor
         return before
     context_ns = 0
     if roll_up.due_from <= before:
-        # A fast series keeps a quarter of a stretch, or its first drop would take too long.
-        quarter_ns = job.stretch_readings // 4 * mean_distance(roll_up.raw)
+        # A fast series keeps a quarter of an interval, or its first drop would take too long.
+        quarter_ns = job.readings_per_interval // 4 * mean_distance(roll_up.raw)
         context_ns = min(CONTEXT_NS_MAX, quarter_ns, job.retention_ns - before)
     return min(before, roll_up.windows.begin_of(max(last.item(0) - context_ns, roll_up.raw.first_time)))
 
 
-def _first_stretch(widths: list[Prepared], store: StoredReadings, readings_max: int) -> tuple[int, int]:
-    """Return where the first stretch ends and how many readings it has, by the stored counts."""
-    # The widest of the roll-ups that reach back furthest, so that the stretch ends with whole windows.
+def _first_interval(widths: list[Prepared], store: StoredReadings, readings_max: int) -> tuple[int, int]:
+    """Return where the first interval ends and how many readings it has, by the stored counts."""
+    # The widest of the roll-ups that reach back furthest, so that the interval ends with whole windows.
     roll_up = min(reversed(widths), key=lambda candidate: max(candidate.start, candidate.raw.first_time))
     count = 0
     if counts := roll_up.written.get(Aggregation.COUNT):

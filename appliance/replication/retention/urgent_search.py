@@ -1,6 +1,6 @@
 """The leader's search for old readings while space is needed: after a changed policy, or in a full store.
 
-Such a search works in stretches, each of which is rolled up and dropped before the next. Late readings put a drop off
+Such a search works in intervals, each of which is rolled up and dropped before the next. Late readings put a drop off
 until they are rolled up too, so their series are searched again soon. Nothing else causes a retry, or a steady store
 would write more. Loop thread only.
 """

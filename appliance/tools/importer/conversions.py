@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE, STDDEV_FIGURE, figure_of, is_roll_up
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused
-from appliance.tsdb.corrections import Correction, CorrectionKind, SeriesCorrections, Stretch
+from appliance.tsdb.corrections import Correction, CorrectionKind, Interval, SeriesCorrections
 
 Times = NDArray[np.int64]
 Numbers = NDArray[np.float64]
@@ -29,18 +29,18 @@ class Conversions:
         self._name = f"{sensor} {metric}"
         self._figure = figure_of(metric) if is_roll_up(metric) else ""
         converts = tuple(one for one in corrections if one.kind is CorrectionKind.CONVERT)
-        stretches = SeriesCorrections((sensor, metric), converts).stretches
+        intervals = SeriesCorrections((sensor, metric), converts).intervals
         if self._figure == STDDEV_FIGURE:
             # Neither an offset nor a sign changes a deviation.
-            stretches = tuple(
+            intervals = tuple(
                 one._replace(conversions=tuple((abs(factor), 0.0) for factor, _ in one.conversions))
-                for one in stretches
+                for one in intervals
             )
         is_converted = self._figure not in _UNCONVERTED_FIGURES
-        self._stretches = [one for one in stretches if one.conversions and is_converted]
+        self._intervals = [one for one in intervals if one.conversions and is_converted]
 
     def __bool__(self) -> bool:
-        return bool(self._stretches)
+        return bool(self._intervals)
 
     def covers(self, times: Times) -> NDArray[np.bool_]:
         is_covered = np.zeros(len(times), np.bool_)
@@ -50,39 +50,39 @@ class Conversions:
 
     def applied(self, times: Times, stored: Numbers) -> Numbers:
         shown = stored.copy()
-        for stretch, is_within in self._parts(times):
-            shown[is_within] = stretch.converted(stored[is_within])
+        for interval, is_within in self._parts(times):
+            shown[is_within] = interval.converted(stored[is_within])
         return shown
 
     def undone(self, readings: Readings) -> Readings:
         """Return the readings that are shown as these. Raises FileRefused."""
         bits, is_exact = readings.bits.copy(), readings.is_exact.copy()
-        for stretch, is_within in self._parts(readings.times):
-            if self._figure in ("min", "max") and math.prod(factor for factor, _ in stretch.conversions) < 0:
+        for interval, is_within in self._parts(readings.times):
+            if self._figure in ("min", "max") and math.prod(factor for factor, _ in interval.conversions) < 0:
                 raise FileRefused(
                     f"a negative factor has swapped the minima and maxima of {self._name}, so they cannot be "
                     "converted back: nothing was written; export a span without roll-ups"
                 )
-            bits[is_within] = _stored_values(stretch, readings.at(is_within).numbers()).view(np.int64)
+            bits[is_within] = _stored_values(interval, readings.at(is_within).numbers()).view(np.int64)
             is_exact[is_within] = False
         return readings._replace(bits=bits, is_exact=is_exact)
 
-    def _parts(self, times: Times) -> Iterator[tuple[Stretch, NDArray[np.bool_]]]:
-        for stretch in self._stretches:
-            if (is_within := (stretch.first <= times) & (times <= stretch.last)).any():
-                yield stretch, is_within
+    def _parts(self, times: Times) -> Iterator[tuple[Interval, NDArray[np.bool_]]]:
+        for interval in self._intervals:
+            if (is_within := (interval.first <= times) & (times <= interval.last)).any():
+                yield interval, is_within
 
 
-def _stored_values(stretch: Stretch, shown: Numbers) -> Numbers:
+def _stored_values(interval: Interval, shown: Numbers) -> Numbers:
     """Undo a conversion. Of the numbers that it turns into one value, a sensor has most likely sent the shortest."""
     with np.errstate(all="ignore"):
         rough = shown
-        for factor, offset in reversed(stretch.conversions):
+        for factor, offset in reversed(interval.conversions):
             rough = (rough - offset) / factor
         rounded = [np.round(rough, decimals) for decimals in range(_DECIMALS_MAX)]
     stored, is_open = rough.copy(), np.ones(len(shown), np.bool_)
     for candidate in (*rounded, rough, np.nextafter(rough, math.inf), np.nextafter(rough, -math.inf)):
-        fits = is_open & (stretch.converted(candidate) == shown)
+        fits = is_open & (interval.converted(candidate) == shown)
         stored[fits] = candidate[fits]
         is_open &= ~fits
     return stored

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from appliance.model import FLOAT_TYPE, TEXT_TYPE, ValueType
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.corrections import Corrections, Stretch, stretches_within
+from appliance.tsdb.corrections import Corrections, Interval, intervals_within
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.head import HeadView
@@ -61,9 +61,9 @@ class CorrectedReadings:
         self.value_type = common_type(list(self.stored.found.values()), converts=self.converts)
 
     @cached_property
-    def stretches(self) -> tuple[Stretch, ...]:
+    def intervals(self) -> tuple[Interval, ...]:
         """The spans of the corrected series, each with its stored source, limits and conversions."""
-        return self._corrections.stretches(self._names)
+        return self._corrections.intervals(self._names)
 
     @cached_property
     def new_meters(self) -> tuple[int, ...]:
@@ -72,22 +72,22 @@ class CorrectedReadings:
 
     def read(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
         """Yield the readings with first <= time <= last, without those out of range, and converted."""
-        for stretch in stretches_within(self.stretches, first, last):
-            for piece in stored_in(stretch, self.stored.narrowed.get(stretch.source), read_stored):
-                if self.value_type is not TEXT_TYPE and stretch.has_limits:
-                    piece = without_hidden(piece, stretch.hides(piece.values))
+        for interval in intervals_within(self.intervals, first, last):
+            for piece in stored_in(interval, self.stored.narrowed.get(interval.source), read_stored):
+                if self.value_type is not TEXT_TYPE and interval.has_limits:
+                    piece = without_hidden(piece, interval.hides(piece.values))
                 if len(piece.times):
-                    yield converted(piece, stretch, self.value_type)
+                    yield converted(piece, interval, self.value_type)
 
     def stored_spans(self, first: int, last: int) -> Iterator[StoredSpan]:
-        """Yield the stretches within first <= time <= last that have stored readings."""
-        for stretch in stretches_within(self.stretches, first, last):
-            view = self.stored.narrowed.get(stretch.source)
+        """Yield the intervals within first <= time <= last that have stored readings."""
+        for interval in intervals_within(self.intervals, first, last):
+            view = self.stored.narrowed.get(interval.source)
             if view is None:
                 continue
-            low, high = max(stretch.first, view.first_time), min(stretch.last, view.last_time)
+            low, high = max(interval.first, view.first_time), min(interval.last, view.last_time)
             if low <= high:
-                yield StoredSpan(view, low, high, None if self.value_type is TEXT_TYPE else stretch)
+                yield StoredSpan(view, low, high, None if self.value_type is TEXT_TYPE else interval)
 
     def view(self, own: SeriesView) -> SeriesView:
         """Return the view of the corrected series, given that of the stored one."""
@@ -113,11 +113,11 @@ def common_type(views: list[SeriesView], *, converts: bool) -> ValueType:
     return FLOAT_TYPE if converts or len(types) != 1 else types.pop() or FLOAT_TYPE
 
 
-def stored_in(stretch: Stretch, view: SeriesView | None, read_stored: ReadStored) -> Iterator[Columns]:
-    """Yield the readings that a stored series has in a stretch."""
-    if view is not None and stretch.first <= view.last_time and view.first_time <= stretch.last:
+def stored_in(interval: Interval, view: SeriesView | None, read_stored: ReadStored) -> Iterator[Columns]:
+    """Yield the readings that a stored series has in an interval."""
+    if view is not None and interval.first <= view.last_time and view.first_time <= interval.last:
         yield from read_stored(
-            view, first=max(stretch.first, view.first_time), last=min(stretch.last, view.last_time)
+            view, first=max(interval.first, view.first_time), last=min(interval.last, view.last_time)
         )
 
 
@@ -128,8 +128,8 @@ def without_hidden(piece: Columns, is_hidden: np.typing.NDArray[np.bool_]) -> Co
     return Columns(piece.times[is_kept], piece.values[is_kept])
 
 
-def converted(piece: Columns, stretch: Stretch, value_type: ValueType) -> Columns:
-    """Apply a stretch's unit conversions to readings. Integers and texts have none."""
+def converted(piece: Columns, interval: Interval, value_type: ValueType) -> Columns:
+    """Apply an interval's unit conversions to readings. Integers and texts have none."""
     if value_type is not FLOAT_TYPE:
         return piece
-    return Columns(piece.times, stretch.converted(piece.values.astype(np.float64, copy=False)))
+    return Columns(piece.times, interval.converted(piece.values.astype(np.float64, copy=False)))

@@ -33,7 +33,7 @@ from appliance.names.roll_ups import (
     usual_ns,
 )
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
-from appliance.tsdb.corrections import Corrections, Stretch, stretches_within
+from appliance.tsdb.corrections import Corrections, Interval, intervals_within
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_dtype
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.aggregate import Aggregator
@@ -65,16 +65,16 @@ class RollUpName(NamedTuple):
     windows: Windows
 
 
-def stored_statistic(stretch: Stretch, statistic: str) -> tuple[str, Stretch]:
-    """Return the stored statistic that gives a corrected one in a stretch, and the stretch that converts it."""
+def stored_statistic(interval: Interval, statistic: str) -> tuple[str, Interval]:
+    """Return the stored statistic that gives a corrected one in an interval, and the interval that converts it."""
     if statistic == STDDEV_FIGURE:
         # Neither an offset nor a sign changes a deviation.
-        factors = tuple((abs(factor), 0.0) for factor, _ in stretch.conversions)
-        return statistic, stretch._replace(conversions=factors)
+        factors = tuple((abs(factor), 0.0) for factor, _ in interval.conversions)
+        return statistic, interval._replace(conversions=factors)
     # A negative factor turns the stored minimum into the maximum.
-    if math.prod(math.copysign(1, factor) for factor, _ in stretch.conversions) < 0:
-        return {"min": "max", "max": "min"}.get(statistic, statistic), stretch
-    return statistic, stretch
+    if math.prod(math.copysign(1, factor) for factor, _ in interval.conversions) < 0:
+        return {"min": "max", "max": "min"}.get(statistic, statistic), interval
+    return statistic, interval
 
 
 class CorrectedRollUp:
@@ -130,16 +130,16 @@ class CorrectedRollUp:
         carried = list(self._carried(read_stored, start, end)) if is_held else []
         cuts = self._cuts(start, end, [*kept_from.values(), *(time for span in carried for time in span)])
         for begin, until in pairwise(cuts):
-            met = list(stretches_within(self._readings.stretches, begin, until - 1))
+            met = list(intervals_within(self._readings.intervals, begin, until - 1))
             is_carried = any(low <= begin < high for low, high in carried)
             whole = None if is_carried else self._as_one(met, begin, until - 1)
-            has_readings = met and all(kept_from[stretch.source] <= begin for stretch in met)
+            has_readings = met and all(kept_from[interval.source] <= begin for interval in met)
             if whole and not (whole.has_limits and has_readings):
                 yield from self._stored_windows(whole, read_stored)
                 continue
             pieces: Iterator[Columns] = iter(())
             if has_readings:
-                views = [self._stored_statistic(stretch.source) for stretch in met]
+                views = [self._stored_statistic(interval.source) for interval in met]
                 # A window that the roll-up's policy has dropped must not come back from the readings.
                 oldest = min(view.first_time if view else begin for view in views)
                 since = max(begin, self._windows.end_of(oldest - 1))
@@ -151,21 +151,21 @@ class CorrectedRollUp:
     def _carried(self, read_stored: ReadStored, start: int, end: int) -> Iterator[tuple[int, int]]:
         """Yield the spans [start, end) whose stored time means may contain a value from before a correction's edge.
 
-        Such a span runs from the beginning of a stretch through its first window with readings.
+        Such a span runs from the beginning of an interval through its first window with readings.
         """
-        stretches = self._readings.stretches
-        for before, stretch in zip((None, *stretches), stretches, strict=False):
+        intervals = self._readings.intervals
+        for before, interval in zip((None, *intervals), intervals, strict=False):
             is_alike = (
                 before is not None
                 and not before.has_limits
                 and (before.last + 1, before.source, before.conversions)
-                == (stretch.first, stretch.source, stretch.conversions)
+                == (interval.first, interval.source, interval.conversions)
             )
-            if is_alike or not TIME_MIN < stretch.first < end or stretch.last < start - _HELD_NS:
+            if is_alike or not TIME_MIN < interval.first < end or interval.last < start - _HELD_NS:
                 continue
-            low = min(self._windows.end_of(stretch.first - 1), end)
-            counts = self._stored.narrowed.get(self._rolled(stretch.source, "count"))
-            pieces = stored_in(stretch._replace(first=low, last=end - 1), counts, read_stored)
+            low = min(self._windows.end_of(interval.first - 1), end)
+            counts = self._stored.narrowed.get(self._rolled(interval.source, "count"))
+            pieces = stored_in(interval._replace(first=low, last=end - 1), counts, read_stored)
             filled = (int(time) for piece in pieces for time in piece.times[piece.values > 0])
             yield low, self._windows.end_of(next(filled, end - 1 if counts else low))
 
@@ -182,13 +182,13 @@ class CorrectedRollUp:
     def _stored_statistic(self, source: Names) -> SeriesView | None:
         return self._stored.found.get(self._rolled(source, self._name.statistic))
 
-    def _may_be_brought(self, stretch: Stretch) -> bool:
-        """Return whether a stretch may have windows that an import or a site has brought without their readings."""
-        readings = self._readings.stored.found.get(stretch.source)
+    def _may_be_brought(self, interval: Interval) -> bool:
+        """Return whether an interval may have windows that an import or a site has brought without their readings."""
+        readings = self._readings.stored.found.get(interval.source)
         return (
             readings is not None
-            and readings.brought.start <= stretch.last
-            and stretch.first < readings.brought.stop
+            and readings.brought.start <= interval.last
+            and interval.first < readings.brought.stop
         )
 
     def _kept_from(self, source: Names) -> int:
@@ -211,45 +211,45 @@ class CorrectedRollUp:
         if start >= end:
             return []
         cuts = {start, end, *(time for time in others if start < time < end)}
-        for stretch in stretches_within(self._readings.stretches, start, end - 1):
-            for edge in (stretch.first, stretch.last + 1):
+        for interval in intervals_within(self._readings.intervals, start, end - 1):
+            for edge in (interval.first, interval.last + 1):
                 if start < edge < end:
                     cuts |= {self._windows.begin_of(edge), min(self._windows.end_of(edge - 1), end)}
         return sorted(cuts)
 
-    def _as_one(self, met: list[Stretch], first: int, last: int) -> Stretch | None:
-        """Merge the stretches of a span into one, with the narrowest limits, so that its stored windows can be used.
+    def _as_one(self, met: list[Interval], first: int, last: int) -> Interval | None:
+        """Merge the intervals of a span into one, with the narrowest limits, so that its stored windows can be used.
 
         Return None if they leave a gap, differ in source or conversion, or their source lacks this roll-up.
         """
-        if sum(stretch.last - stretch.first + 1 for stretch in met) != last - first + 1:
+        if sum(interval.last - interval.first + 1 for interval in met) != last - first + 1:
             return None
-        if len({(stretch.source, stretch.conversions) for stretch in met}) > 1 or not self._stored_statistic(
-            met[0].source
-        ):
+        if len(
+            {(interval.source, interval.conversions) for interval in met}
+        ) > 1 or not self._stored_statistic(met[0].source):
             return None
         return met[0]._replace(
-            last=last, low=max(stretch.low for stretch in met), high=min(stretch.high for stretch in met)
+            last=last, low=max(interval.low for interval in met), high=min(interval.high for interval in met)
         )
 
-    def _stored_windows(self, stretch: Stretch, read_stored: ReadStored) -> Iterator[Columns]:
-        """Yield the stored windows of a stretch, converted. Hide those whose minimum or maximum is out of range."""
-        statistic, converting = stored_statistic(stretch, self._name.statistic)
+    def _stored_windows(self, interval: Interval, read_stored: ReadStored) -> Iterator[Columns]:
+        """Yield the stored windows of an interval, converted. Hide those whose minimum or maximum is out of range."""
+        statistic, converting = stored_statistic(interval, self._name.statistic)
 
-        def stored(part: Stretch, statistic: str) -> Iterator[Columns]:
+        def stored(part: Interval, statistic: str) -> Iterator[Columns]:
             return stored_in(
                 part, self._stored.narrowed.get(self._rolled(part.source, statistic)), read_stored
             )
 
-        for piece in stored(stretch, statistic):
-            part = stretch._replace(first=int(piece.times[0]), last=int(piece.times[-1]))
-            if stretch.has_limits and statistic == TIME_MEAN_FIGURE:
+        for piece in stored(interval, statistic):
+            part = interval._replace(first=int(piece.times[0]), last=int(piece.times[-1]))
+            if interval.has_limits and statistic == TIME_MEAN_FIGURE:
                 part = part._replace(first=max(part.first - usual_ns(self._name.width) - _HELD_NS, TIME_MIN))
                 for extremes in filter(None, (list(stored(part, "min")), list(stored(part, "max")))):
-                    piece = self._within_limits(piece, concatenate(extremes), stretch.source)
-            elif stretch.has_limits:
+                    piece = self._within_limits(piece, concatenate(extremes), interval.source)
+            elif interval.has_limits:
                 for extremes_piece in (*stored(part, "min"), *stored(part, "max")):
-                    hidden = extremes_piece.times[stretch.hides(extremes_piece.values)]
+                    hidden = extremes_piece.times[interval.hides(extremes_piece.values)]
                     piece = without_hidden(piece, np.isin(piece.times, hidden))
             if len(piece.times):
                 yield self._typed(converted(piece, converting, self._value_type))
@@ -261,14 +261,14 @@ class CorrectedRollUp:
         """
         # Shifted by one, so that an insertion point selects the window before it, and 0 selects none.
         is_outside = np.zeros(len(extremes.times) + 1, np.bool_)
-        for stretch in stretches_within(
-            self._readings.stretches, extremes.times.item(0), means.times.item(-1)
+        for interval in intervals_within(
+            self._readings.intervals, extremes.times.item(0), means.times.item(-1)
         ):
-            if stretch.source == source and stretch.has_limits:
-                is_met = (self._windows.begin_of(stretch.first) <= extremes.times) & (
-                    extremes.times <= stretch.last
+            if interval.source == source and interval.has_limits:
+                is_met = (self._windows.begin_of(interval.first) <= extremes.times) & (
+                    extremes.times <= interval.last
                 )
-                is_outside[1:] |= is_met & stretch.hides(extremes.values)
+                is_outside[1:] |= is_met & interval.hides(extremes.values)
         own = extremes.times.searchsorted(means.times, "right")
         earlier = extremes.times.searchsorted(means.times)
         return Columns(means.times, np.where(is_outside[own] | is_outside[earlier], math.nan, means.values))

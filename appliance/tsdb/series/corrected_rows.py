@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections, SeriesCorrections, Stretch
+from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections, Interval, SeriesCorrections
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey
@@ -41,7 +41,7 @@ class CorrectedRows:
     def replace(self, corrections: Corrections) -> None:
         self.corrections = corrections
         self._by_series = list(corrections.by_names.values())
-        self._table: _StretchTable | None = None
+        self._table: _IntervalTable | None = None
         self._numbers_by_row = np.empty(0, np.intp)
         self._numbered_keys: list[SeriesKey] | None = None
 
@@ -65,7 +65,7 @@ class CorrectedRows:
         numbers = self._all_numbers()[rows]
         if not len(selected := np.flatnonzero(numbers != _UNCORRECTED)):
             return None
-        self._table = self._table or _StretchTable(self._by_series)
+        self._table = self._table or _IntervalTable(self._by_series)
         shown = Shown(np.ones(len(rows), np.bool_), self._stats.array[KIND][rows], bits.copy())
         some = self._table.shown(numbers[selected], times[selected], shown.kinds[selected], bits[selected])
         shown.exists[selected], shown.kinds[selected], shown.bits[selected] = some
@@ -88,33 +88,33 @@ class CorrectedRows:
         return self._numbers_by_row
 
 
-class _StretchTable:
-    """The stretches of all corrected series as columns, sorted by series and time.
+class _IntervalTable:
+    """The intervals of all corrected series as columns, sorted by series and time.
 
     The first row is a sentinel that belongs to no series, so that every search finds a row.
     """
 
     def __init__(self, by_series: list[SeriesCorrections]) -> None:
-        self._stretches = [Stretch(0, 0, ("", "")), *(one for own in by_series for one in own.stretches)]
-        firsts, lasts, _, lows, highs, conversions = zip(*self._stretches, strict=True)
-        self._owners = np.arange(-1, len(by_series)).repeat([1, *(len(own.stretches) for own in by_series)])
+        self._intervals = [Interval(0, 0, ("", "")), *(one for own in by_series for one in own.intervals)]
+        firsts, lasts, _, lows, highs, conversions = zip(*self._intervals, strict=True)
+        self._owners = np.arange(-1, len(by_series)).repeat([1, *(len(own.intervals) for own in by_series)])
         self._lasts = np.array(lasts, np.int64)
         self._lows = np.array(lows)
         self._highs = np.array(highs)
         self._converts = np.array([own.converts for own in by_series])
         alike: dict[object, int] = {}
         self._alike = np.array([alike.setdefault(one, index) for index, one in enumerate(conversions)])
-        """For each stretch, the first with the same conversions."""
+        """For each interval, the first with the same conversions."""
 
         self._edges = np.unique(np.array(firsts, np.int64))
         self._keys = self._keys_of(self._owners, np.array(firsts, np.int64))
 
     def _keys_of(self, owners: Rows, times: Times) -> Rows:
-        """Return one sort key for each series and time. A time is reduced to its rank among the stretches' starts."""
+        """Return one sort key for each series and time. A time is reduced to its rank among the intervals' starts."""
         return owners << 32 | self._edges.searchsorted(times, side="right")
 
     def shown(self, owners: Rows, times: Times, kinds: NDArray[np.int64], bits: Bits) -> Shown:
-        # For each reading, the last stretch that begins at or before it. It may have ended, or be another series'.
+        # For each reading, the last interval that begins at or before it. It may have ended, or be another series'.
         at = self._keys.searchsorted(self._keys_of(owners, times), side="right") - 1
         is_number = kinds != TEXT_KIND
         floats = np.where(kinds == FLOAT_KIND, bits.view(np.float64), bits)
@@ -126,7 +126,7 @@ class _StretchTable:
         selected = selected[self._alike[at[selected]].argsort()]
         indexes, begins = np.unique(self._alike[at[selected]], return_index=True)
         for index, some in zip(indexes.tolist(), np.split(selected, begins)[1:], strict=True):
-            floats[some] = self._stretches[index].converted(floats[some])
+            floats[some] = self._intervals[index].converted(floats[some])
         return Shown(
             exists,
             np.where(is_converted, FLOAT_KIND, kinds),

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from appliance.model import ValueType
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
-from appliance.tsdb.corrections import Stretch
+from appliance.tsdb.corrections import Interval
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.encoding.series_keys import Names
@@ -26,13 +26,13 @@ class ReadStored(Protocol):
 class StoredSpan(NamedTuple):
     """A span in which a series has the readings of the stored series `view`. Integers may have become floats.
 
-    stretch: the limits and conversions that apply to its numbers.
+    interval: the limits and conversions that apply to its numbers.
     """
 
     view: SeriesView
     first: int
     last: int
-    stretch: Stretch | None = None
+    interval: Interval | None = None
 
 
 class Corrected(Protocol):

@@ -32,8 +32,8 @@ from appliance.web.views.values import as_json_number
 CHANGES_MAX: Final = 200
 """The most changes in the list. It is also the most distinct texts, and numbers, before the rest is `other`."""
 
-STRETCHES_MAX: Final = 2_000
-"""The most stretches that are drawn."""
+INTERVALS_MAX: Final = 2_000
+"""The most intervals that are drawn."""
 
 KEPT_MAX: Final = 100_000
 """The most changes of text, and of numbers, that are read."""
@@ -56,7 +56,7 @@ class TimelineState(Struct, kw_only=True):
     other: Literal["text", "value", "outage"] | UnsetType = UNSET
     duration_ms: float
     count: int
-    """The number of its stretches."""
+    """The number of its intervals."""
 
 
 class TimelineChange(Struct):
@@ -65,17 +65,17 @@ class TimelineChange(Struct):
     """The index into `states`."""
 
 
-class TimelineStretches(Struct):
-    """The begin and the state of each stretch to draw, and the number of changes that it stands for."""
+class TimelineIntervals(Struct):
+    """The begin and the state of each interval to draw, and the number of changes that it stands for."""
 
     begins_ms: list[float]
     states: list[int]
     counts: list[int]
     shares: list[float]
-    """The part of each stretch in which its state held."""
+    """The part of each interval in which its state held."""
 
     rests: list[int]
-    """The state that is drawn for the other part: the most common one in the stretch's changes."""
+    """The state that is drawn for the other part: the most common one in the interval's changes."""
 
 
 class Timeline(Struct):
@@ -86,7 +86,8 @@ class Timeline(Struct):
     """The newest changes, the newest first."""
 
     change_count: int
-    stretches: TimelineStretches
+    stretches: TimelineIntervals
+    """The intervals to draw. The field has the name of its key in the JSON."""
     end_ms: float
     is_cut: bool
     """Whether the span has earlier readings than the timeline."""
@@ -277,22 +278,22 @@ def _describe(
             for time, rank in zip(times[newest].tolist(), ranks[newest].tolist(), strict=True)
         ],
         change_count=len(times),
-        stretches=_stretches(begins_ms, ranks, end_ms),
+        stretches=_intervals(begins_ms, ranks, end_ms),
         end_ms=end_ms,
         is_cut=is_cut,
         is_open=is_cut or bool(len(times) and times[0] <= start),
     )
 
 
-def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> TimelineStretches:
-    """Return the segments of the timeline to draw, at most STRETCHES_MAX.
+def _intervals(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> TimelineIntervals:
+    """Return the segments of the timeline to draw, at most INTERVALS_MAX.
 
-    Where there are too many, changes that lie close together become one stretch of their rarest state. So a door that
+    Where there are too many, changes that lie close together become one interval of their rarest state. So a door that
     was open for seconds shows in a year.
     """
     counts, held, rests = np.ones(len(ranks), np.int64), np.ones(len(ranks)), ranks
-    if len(ranks) > STRETCHES_MAX:
-        slot_count = STRETCHES_MAX // 2
+    if len(ranks) > INTERVALS_MAX:
+        slot_count = INTERVALS_MAX // 2
         shares = (begins_ms - begins_ms[0]) / max(end_ms - float(begins_ms[0]), 1.0)
         slots = np.minimum((shares * slot_count).astype(np.int64), slot_count - 1)
         # The last change of a slot stays as it is, because its state may hold for long.
@@ -306,6 +307,6 @@ def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> T
             lengths_ms, firsts
         )
         begins_ms, ranks = begins_ms[firsts], rarest
-    return TimelineStretches(
+    return TimelineIntervals(
         begins_ms.tolist(), ranks.tolist(), counts.tolist(), held.tolist(), rests.tolist()
     )

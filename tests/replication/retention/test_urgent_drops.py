@@ -38,7 +38,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(autouse=True)
 def _small_sizes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_sizes, "BUCKET_BYTES", 1_000)
-    monkeypatch.setattr(keeper, "STRETCH_READINGS", 10 * PERCENT_READINGS)
+    monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", 10 * PERCENT_READINGS)
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_readings_that_have_roll_ups_go_before_all_are_compared(made: Cluster, m
 
 @pytest.mark.parametrize("metrics", ["t", "abcdefghij"])
 @pytest.mark.parametrize("figure", ["count", "max"])
-def test_lost_roll_ups_are_written_before_their_stretch_goes(
+def test_lost_roll_ups_are_written_before_their_interval_goes(
     made: Cluster, monkeypatch: pytest.MonkeyPatch, metrics: str, figure: str
 ) -> None:
     monkeypatch.setattr(keeper, "ROLL_UPS_AT_ONCE", 3)
@@ -150,9 +150,9 @@ def test_a_restarted_node_applies_its_policy_at_once_only_if_its_store_is_full(m
 
 @pytest.mark.parametrize("metric", ["power", "energy_total"])
 @pytest.mark.parametrize("roll_ups", [HOURLY, (*HOURLY, RollUp(DAY_NS, 0))])
-def test_stretches_change_no_roll_up(monkeypatch: pytest.MonkeyPatch, metric: str, roll_ups: tuple) -> None:
-    def roll_up(stretch_readings: int) -> dict[str, dict[int, float]]:
-        monkeypatch.setattr(keeper, "STRETCH_READINGS", stretch_readings)
+def test_intervals_change_no_roll_up(monkeypatch: pytest.MonkeyPatch, metric: str, roll_ups: tuple) -> None:
+    def roll_up(readings_per_interval: int) -> dict[str, dict[int, float]]:
+        monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", readings_per_interval)
         random = np.random.default_rng(1)
         with cluster(size=1, options=OPTIONS) as made:
             made.elect()
@@ -175,10 +175,10 @@ def test_stretches_change_no_roll_up(monkeypatch: pytest.MonkeyPatch, metric: st
     whole = roll_up(10**9)
     assert roll_up_metric(metric, HOUR_NS, "time_mean" if metric == "power" else "increase") in whole
     assert len(whole[metric]) < 400
-    in_stretches = roll_up(50)
-    assert in_stretches.keys() == whole.keys()
+    in_intervals = roll_up(50)
+    assert in_intervals.keys() == whole.keys()
     for name, values in whole.items():
-        assert in_stretches[name] == pytest.approx(values, nan_ok=True), name
+        assert in_intervals[name] == pytest.approx(values, nan_ok=True), name
 
 
 @three
@@ -198,11 +198,11 @@ def test_every_node_says_that_the_policy_is_at_work(made: Cluster, caplog: pytes
 
 
 @pytest.mark.parametrize("kind", ["mark_roll_ups", "roll_up"])
-@pytest.mark.parametrize("stretch_readings", [10 * PERCENT_READINGS, 10**9])
+@pytest.mark.parametrize("readings_per_interval", [10 * PERCENT_READINGS, 10**9])
 def test_a_drop_that_late_readings_put_off_follows_soon(
-    made: Cluster, monkeypatch: pytest.MonkeyPatch, kind: str, stretch_readings: int
+    made: Cluster, monkeypatch: pytest.MonkeyPatch, kind: str, readings_per_interval: int
 ) -> None:
-    monkeypatch.setattr(keeper, "STRETCH_READINGS", stretch_readings)
+    monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", readings_per_interval)
     fill(made, 80, "t")
     late = [write([made.clock.wall_ns() - days * DAY_NS], [1.0], metric="t") for days in (7, 6)]
 

@@ -182,7 +182,7 @@ def window_count(made: Cluster, sensor: str) -> int:
 def test_a_long_first_computation_does_not_delay_a_watched_window(
     made: Cluster, monkeypatch, sensor: str
 ) -> None:
-    monkeypatch.setattr(keeper, "STRETCH_READINGS", 20)
+    monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", 20)
     begin(made)
     roll_up(made, minute(made, 5), [1.0])
     first = write_history(made, sensor, 600)[0]
@@ -207,7 +207,7 @@ def test_a_long_first_computation_does_not_delay_a_watched_window(
 
 
 def test_late_readings_do_not_keep_a_long_computation_from_its_end(made: Cluster, monkeypatch) -> None:
-    monkeypatch.setattr(keeper, "STRETCH_READINGS", 20)
+    monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", 20)
     begin(made)
     times = write_history(made, "other", 600)
     round_count = 0
@@ -231,7 +231,7 @@ def test_one_search_drops_all_that_is_too_old_although_its_rounds_are_limited(
     for sensor in sensors:
         write_history(made, sensor, 300)
     made.run_for(660_000)
-    monkeypatch.setattr(keeper, "STRETCH_READINGS", 50)
+    monkeypatch.setattr(keeper, "READINGS_PER_INTERVAL", 50)
     compare = mock.Mock(wraps=keeper.compare)
     monkeypatch.setattr(keeper, "compare", compare)
     submit(made, made.leader, set_policy(replace(POLICY, keep_ns=HOUR_NS)))
@@ -239,7 +239,7 @@ def test_one_search_drops_all_that_is_too_old_although_its_rounds_are_limited(
     firsts = [made.leader.core.state.find_series(sensor, "m").first_time for sensor in sensors]
     assert min(firsts) >= minute(made, 71)
     assert [window_count(made, sensor) for sensor in sensors] == [300] * 3
-    # No stretch is compared twice.
+    # No interval is compared twice.
     assert compare.call_count <= 3 * 300 // 50
 
 

@@ -34,9 +34,9 @@ def dropout_end(times, values, top, kind, *, is_spike=False):
     longest = 2 * HOUR if kind == "restarting" else 7 * DAY
     ahead = values[top : bisect_right(times, times[top + 1] + longest)]
     back = next((place for place, value in enumerate(ahead) if place and value >= total), None)
-    stretch = ahead if back is None else ahead[: back + 1]
-    steps = [after - before for before, after in pairwise(stretch)]
-    is_deep = total - min(stretch) > abs(total) / 10 and max(ahead) > total
+    interval = ahead if back is None else ahead[: back + 1]
+    steps = [after - before for before, after in pairwise(interval)]
+    is_deep = total - min(interval) > abs(total) / 10 and max(ahead) > total
     if kind == "meter" and (is_spike or not is_deep):
         is_undone = steps[-1] >= -0.9 * steps[0]
     else:
@@ -47,7 +47,7 @@ def dropout_end(times, values, top, kind, *, is_spike=False):
 
 
 def glitches(times, values, kind):
-    """Yield the readings before and after each stretch that may be wrong."""
+    """Yield the readings before and after each interval that may be wrong."""
     last = len(values) - 1
     mirror = [-time for time in reversed(times)], [-value for value in reversed(values)]
     for begin, total in enumerate(values[:-1]):

@@ -45,14 +45,14 @@ async def test_durations_are_those_of_a_count_by_milliseconds(node, http, monkey
     assert durations_of(found) == Counter(values[at] for at in range(start, end))
     assert found["change_count"] == 1 + sum(values[at] != values[at - 1] for at in range(start + 1, end))
     assert len(found["changes"]) == timeline.CHANGES_MAX
-    assert len(found["stretches"]["states"]) <= timeline.STRETCHES_MAX
+    assert len(found["stretches"]["states"]) <= timeline.INTERVALS_MAX
     assert sum(found["stretches"]["counts"]) == found["change_count"]
 
 
 async def test_a_rare_state_stays_visible_among_too_many_changes(
     node, http, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(timeline, "STRETCHES_MAX", 4)
+    monkeypatch.setattr(timeline, "INTERVALS_MAX", 4)
     await store(node, DOOR, {0: 1, 1: 0, 2: 1, 3: 0, 4: 1, 900: 0, 901: 1})
     found = (await chart(http, 0, 1_000))["timeline"]
     assert found["stretches"] == {

@@ -10,16 +10,16 @@ import math
 
 import numpy as np
 
-from appliance.tsdb.corrections import Stretch
+from appliance.tsdb.corrections import Interval
 from appliance.tsdb.format.summaries import Summaries
 
 
-def converted_rows(rows: Summaries, stretch: Stretch) -> Summaries:
+def converted_rows(rows: Summaries, interval: Interval) -> Summaries:
     """Return the rows of the converted readings, given rows of floats."""
-    slope = math.prod(factor for factor, _ in stretch.conversions)
+    slope = math.prod(factor for factor, _ in interval.conversions)
     if slope < 0:
         rows = rows._replace(min=rows.max, max=rows.min, min_time=rows.max_time, max_time=rows.min_time)
-    convert = stretch.converted
+    convert = interval.converted
     held_ns = rows.lengths_ns - rows.nan_ns
     burst_ns = held_ns - rows.pause_ns
     with np.errstate(all="ignore"):

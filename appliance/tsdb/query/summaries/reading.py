@@ -220,18 +220,18 @@ class SummarizedRead:
         )
 
     def _corrected(self, stored: StoredSpan, piece: Columns) -> Columns:
-        stretch = stored.stretch
-        if stretch and stretch.has_limits:
-            piece = without_hidden(piece, stretch.hides(piece.values))
+        interval = stored.interval
+        if interval and interval.has_limits:
+            piece = without_hidden(piece, interval.hides(piece.values))
         piece = self._typed(piece)
-        return Columns(piece.times, stretch.converted(piece.values)) if stretch else piece
+        return Columns(piece.times, interval.converted(piece.values)) if interval else piece
 
     def _corrected_rows(self, stored: StoredSpan, rows: Summaries) -> tuple[Summaries, Mask]:
         """Return the rows in the caller's type and unit, and which of them describe the corrected readings."""
-        stretch = stored.stretch
+        interval = stored.interval
         is_right = np.ones(rows.row_count, np.bool_)
-        if stretch and stretch.has_limits:
-            is_right &= (rows.valid_count == 0) | ~(stretch.hides(rows.min) | stretch.hides(rows.max))
+        if interval and interval.has_limits:
+            is_right &= (rows.valid_count == 0) | ~(interval.hides(rows.min) | interval.hides(rows.max))
         if rows.min.dtype != self._dtype:
             # Larger integers may become equal as floats, which changes the time of an extreme.
             is_right &= (rows.min >= -FLOAT_WHOLE_MAX) & (rows.max <= FLOAT_WHOLE_MAX)
@@ -239,8 +239,8 @@ class SummarizedRead:
                 column.astype(self._dtype) for column in (rows.first, rows.last, rows.min, rows.max)
             )
             rows = rows._replace(first=first, last=last, min=least, max=greatest)
-        if stretch and stretch.conversions:
-            rows = converted_rows(rows, stretch)
+        if interval and interval.conversions:
+            rows = converted_rows(rows, interval)
             # A sum that overflows in one unit may not in the other.
             is_right &= np.isfinite([rows.min, rows.max, rows.float_sum, rows.squares]).all(axis=0)
         return rows, is_right

@@ -6,7 +6,7 @@ import { cssColour, plainColour } from "../plot.js";
 /**
  * @import { ChartAnswer, TimelineState } from "#api"
  * @import { Drawn, Panel } from "./lines.js"
- * @typedef {{ begin: number, end: number, code: number, share: number, rest: number }} Stretch
+ * @typedef {{ begin: number, end: number, code: number, share: number, rest: number }} Interval
  */
 
 const HEIGHT = 88;
@@ -14,7 +14,7 @@ const COLUMN_PX = 2;
 // A state that is in so few columns gets its full colour, and any other at least a tint: a door is open for seconds.
 const RARE_SHARE = 0.05;
 const TINT_MIN = 0.1;
-// A shorter stretch is given to the millisecond.
+// A shorter interval is given to the millisecond.
 const BRIEF_MS = 10_000;
 const LABEL_PADDING = 8;
 const LABEL_LETTERS_MAX = 40;
@@ -82,7 +82,7 @@ export function timelinePanel(drawn) {
   const { title, timeline, sensor, metric } = drawn.answer;
   const states = statesOf(drawn);
   const { begins_ms: begins, states: codes, counts, shares, rests } = timeline.stretches;
-  const stretches = begins.map((begin, place) => ({
+  const intervals = begins.map((begin, place) => ({
     begin,
     end: begins[place + 1] ?? timeline.end_ms,
     code: codes[place],
@@ -94,22 +94,22 @@ export function timelinePanel(drawn) {
     drawn: [drawn],
     shape: ["timeline", sensor, metric, title],
     series: [{ label: title, colour: drawn.colour, points: false }],
-    options: { height: HEIGHT, paint: (plot) => paint(plot, stretches, states) },
+    options: { height: HEIGHT, paint: (plot) => paint(plot, intervals, states) },
     data: [
       [begins[0] / 1000, timeline.end_ms / 1000],
       [0, 1],
     ],
     readAt(time, reach) {
-      // A finger cannot hit a stretch of two pixels, so the shortest one within reach counts.
-      const near = stretches.filter(({ begin, end }) => begin - reach / 2 <= time && time < end + reach / 2);
-      const length = (/** @type {Stretch} */ { begin, end }) => end - begin;
-      const [shortest] = near.filter((stretch) => length(stretch) < reach).sort((a, b) => length(a) - length(b));
+      // A finger cannot hit an interval of two pixels, so the shortest one within reach counts.
+      const near = intervals.filter(({ begin, end }) => begin - reach / 2 <= time && time < end + reach / 2);
+      const length = (/** @type {Interval} */ { begin, end }) => end - begin;
+      const [shortest] = near.filter((interval) => length(interval) < reach).sort((a, b) => length(a) - length(b));
       const found = shortest ?? near.find(({ begin, end }) => begin <= time && time < end);
       if (!found) return [];
       const { label, colour } = states[found.code];
       const name =
         [...label].length > LABEL_LETTERS_MAX ? `${[...label].slice(0, LABEL_LETTERS_MAX).join("")}…` : label;
-      const more = timeline.is_open && found === stretches[0] ? "at least " : "";
+      const more = timeline.is_open && found === intervals[0] ? "at least " : "";
       const text = found.count > 1 ? `${name} at times: zoom in` : `${name} for ${more}${lasting(length(found))}`;
       const when =
         length(found) < BRIEF_MS ? format.whenExactly(found.begin) : moments.formatRange(found.begin, found.end);
@@ -120,11 +120,11 @@ export function timelinePanel(drawn) {
 
 /**
  * Return for each state the share of each column in which it held.
- * @param {Stretch[]} stretches with begin and end in columns @param {number} stateCount @param {number} columnCount
+ * @param {Interval[]} intervals with begin and end in columns @param {number} stateCount @param {number} columnCount
  */
-export function sharesOf(stretches, stateCount, columnCount) {
+export function sharesOf(intervals, stateCount, columnCount) {
   const shares = Array.from({ length: stateCount }, () => new Float64Array(columnCount));
-  for (const { begin, end, code, share, rest } of stretches)
+  for (const { begin, end, code, share, rest } of intervals)
     for (let column = Math.max(Math.floor(begin), 0); column < Math.min(end, columnCount); column += 1) {
       const part = Math.min(end, column + 1) - Math.max(begin, column);
       shares[code][column] += part * share;
@@ -134,14 +134,14 @@ export function sharesOf(stretches, stateCount, columnCount) {
 }
 
 /**
- * Paint each column in the mix of its states' colours, and name the stretches that are wide enough.
- * @param {import("uplot")} plot @param {Stretch[]} stretches @param {ReturnType<typeof statesOf>} states
+ * Paint each column in the mix of its states' colours, and name the intervals that are wide enough.
+ * @param {import("uplot")} plot @param {Interval[]} intervals @param {ReturnType<typeof statesOf>} states
  */
-function paint({ ctx, bbox, valToPos }, stretches, states) {
+function paint({ ctx, bbox, valToPos }, intervals, states) {
   const colours = states.map(({ colour }) => plainColour(colour));
   const inks = states.map(({ colour }) => cssColour(STRONG.includes(colour) ? "--card" : "--text"));
   const padding = LABEL_PADDING * devicePixelRatio;
-  const placed = stretches.map(({ begin, end, code }) => {
+  const placed = intervals.map(({ begin, end, code }) => {
     const left = Math.max(valToPos(begin / 1000, "x", true), bbox.left);
     return { code, left, width: Math.min(valToPos(end / 1000, "x", true), bbox.left + bbox.width) - left };
   });
@@ -152,10 +152,10 @@ function paint({ ctx, bbox, valToPos }, stretches, states) {
   const pixels = Math.round(COLUMN_PX * devicePixelRatio);
   const painted = new Float64Array(Math.ceil(bbox.width / pixels));
   const columnAt = (/** @type {number} */ time) => (valToPos(time / 1000, "x", true) - bbox.left) / pixels;
-  const inColumns = stretches.map((stretch) => ({
-    ...stretch,
-    begin: columnAt(stretch.begin),
-    end: columnAt(stretch.end),
+  const inColumns = intervals.map((interval) => ({
+    ...interval,
+    begin: columnAt(interval.begin),
+    end: columnAt(interval.end),
   }));
   for (const [code, shares] of sharesOf(inColumns, states.length, painted.length).entries()) {
     const least = shares.filter(Boolean).length <= RARE_SHARE * painted.length ? 1 : TINT_MIN;
@@ -168,7 +168,7 @@ function paint({ ctx, bbox, valToPos }, stretches, states) {
     }
   }
   ctx.globalAlpha = 1;
-  for (const { code, left } of placed.filter((stretch) => stretch.width >= needed[stretch.code])) {
+  for (const { code, left } of placed.filter((interval) => interval.width >= needed[interval.code])) {
     ctx.fillStyle = inks[code];
     ctx.fillText(states[code].label, left + padding, bbox.top + bbox.height / 2);
   }

@@ -122,12 +122,12 @@ async def get_struck(request: Request) -> StruckAnswer:
 def _hiding_spans(link: SeriesCorrections, start: int, end: int) -> list[tuple[int, int]]:
     """Return the disjoint parts of [start, end) in which a strike or a range may hide readings of the series."""
     found = []
-    for stretch in link.stretches:
-        if start < min(stretch.first, end):
-            found.append((start, min(stretch.first, end)))
-        start = max(start, stretch.first)
-        until = min(stretch.last + 1, end)
-        if stretch.has_limits and start < until:
+    for interval in link.intervals:
+        if start < min(interval.first, end):
+            found.append((start, min(interval.first, end)))
+        start = max(start, interval.first)
+        until = min(interval.last + 1, end)
+        if interval.has_limits and start < until:
             found.append((start, until))
         start = max(start, until)
     return [*found, (start, end)] if start < end else found
