@@ -134,7 +134,7 @@ async def _would_keep_deleted(
     holds_kept = await first_result(node, replace(counting, start=first, end=min(span.last, window.last) + 1))
     if window.first < dropped_before:
         return holds_kept is not None
-    if holds_kept and not (series and window.first in series.brought):
+    if holds_kept and not (series and window.first in series.imported):
         # The window is computed again, or no aggregate uses it.
         return False
     kept = await first_result(node, counting)

@@ -171,7 +171,7 @@ async def _cut_windows(node: AnyNode, info: SeriesInfo, span: Span) -> list[_Cut
         return []
     is_guarded = policy is not None and retention.guards_roll_ups(series, policy)
     widths = [roll_up.width for roll_up in policy.roll_ups] if policy and is_guarded else []
-    if series.brought:
+    if series.imported:
         # No policy may compute these again. But queries would take them for readings that the series lacks.
         stored = node.state.corrections.roll_ups_of([series.names]).get(series.names, [])
         widths += filter(None, (retention.policies.rolled_from(one.metric)[1] for one in stored))

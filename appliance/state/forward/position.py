@@ -139,7 +139,7 @@ class MarkedPosition:
         spans = marks.spans_of(np.unique(stored[REF]), Span(TIME_MIN, correction.span.last))
         self.add(marks.cut(stored, spans, self.open.series_max)[1])
 
-    def add_brought(self, spans: roll_ups.WindowSpans) -> None:
+    def add_imported(self, spans: roll_ups.WindowSpans) -> None:
         """Mark the windows that an import or a site has written for selected series."""
         if self._names_roll_ups:
             return

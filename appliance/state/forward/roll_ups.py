@@ -1,7 +1,7 @@
 """Finds the windows of roll-ups that may stand for readings which a receiver lacks. Loop thread only.
 
-Those readings were dropped, or an import or a site has brought the windows. `apply` cannot tell whether the readings
-came too, so the forwarder compares the counts (forward/needed_windows.py).
+Those readings were dropped, or the windows were imported, from a file or a site. `apply` cannot tell whether the
+readings came too, so the forwarder compares the counts (forward/needed_windows.py).
 
 Anybody may write a series that is named like a roll-up, so a width may be 0, or longer than all time.
 """
@@ -34,8 +34,8 @@ def of_missing_readings(
 ) -> Marks:
     """Return marks for those of some series that are roll-ups, from a time on, where their source may lack readings.
 
-    That is before its first reading, in its dropped time, and where windows were brought. Queries use no others either.
-    is_selected: tests the metric of a source.
+    That is before its first reading, in its dropped time, and where windows were imported. Queries use no others
+    either. is_selected: tests the metric of a source.
     """
 
     @cache
@@ -53,8 +53,8 @@ def of_missing_readings(
         # The first window begins before the first reading even if none was dropped.
         has_dropped = min(Series(table.stats, row).first_time + width_ns, TIME_MAX) <= end
         dropped = range(start_ns, end if has_dropped else start_ns)
-        brought = own.brought if own else stats.NOTHING_BROUGHT
-        spans = dropped, range(max(brought.start, dropped.stop, start_ns), brought.stop)
+        imported = own.imported if own else stats.NOTHING_IMPORTED
+        spans = dropped, range(max(imported.start, dropped.stop, start_ns), imported.stop)
         wanted += ((row, width_ns, span.start, span.stop - 1) for span in spans if span)
     return _windows(table, wanted)
 

@@ -90,13 +90,13 @@ class MarkTable:
                 position.listener = None
         self.fold()
 
-    def note_brought(self, rows: Column, times: Column) -> None:
+    def note_imported(self, rows: Column, times: Column) -> None:
         """Mark the windows of roll-ups among the readings that an import or a site has written."""
         if self._positions and (spans := roll_ups.written_spans(self.series, rows, times)):
             # These spans may close gaps, and so leave room for the extra marks of other series.
             self.fold()
             for position in self._positions.values():
-                position.add_brought(spans)
+                position.add_imported(spans)
 
     def before_removal(self, rows: Column, span: Span, reason: DropReason) -> None:
         if not self._positions:

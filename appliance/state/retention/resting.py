@@ -34,7 +34,7 @@ class RestingSeries:
         dropped_before = max(dropped_before, series.complete_from)
         if self.is_enabled and not series.is_text and dropped_before != NOTHING_DROPPED:
             extra = Extra(
-                series.unit, series.labels, is_from_mqtt=series.is_from_mqtt, brought=series.brought
+                series.unit, series.labels, is_from_mqtt=series.is_from_mqtt, imported=series.imported
             )
             self._emptied[series.names] = Remains(
                 kind_of(series.value_type), dropped_before, extra, series.packed_origins

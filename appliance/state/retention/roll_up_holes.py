@@ -32,7 +32,7 @@ def record_holes(
         stored_until = min(zones.windows_of(width).end_of(minima.last_time), TIME_MAX)
         start, end = max(stored_until, series.first_time), min(before, series.last_time + 1)
         if series.first_time < min(series.complete_from, before):
-            # These readings came late, or lie around windows that were brought. No window may have them.
+            # These readings came late, or lie around windows that were imported. No window may have them.
             start = series.first_time
             _record_late_begin(table, series, width, index)
         if start >= end:

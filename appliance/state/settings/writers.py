@@ -241,7 +241,7 @@ class WriterTable:
                 self._note_twin(writer)
 
     def take_resting(self, table: SeriesTable, writer: str, sources: Iterable[Names]) -> None:
-        """Give a writer the free series of which there are only the roll-ups that it has brought."""
+        """Give a writer the free series of which there are only the roll-ups imported from it."""
         for names in sources:
             if (series := table.find(*names)) and series.is_resting and self.is_free(series):
                 self._hold([series.series_ref], mark_of(writer))

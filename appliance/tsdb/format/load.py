@@ -69,9 +69,11 @@ def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
         if series.labels is None and progress is None:
             extras.append(ONLY_FROM_MQTT if series.is_from_mqtt else NOTHING_ELSE)
         else:
-            progress, brought = loaded_progress(progress)
+            progress, imported = loaded_progress(progress)
             extras.append(
-                Extra(series.unit, series.labels, progress, is_from_mqtt=series.is_from_mqtt, brought=brought)
+                Extra(
+                    series.unit, series.labels, progress, is_from_mqtt=series.is_from_mqtt, imported=imported
+                )
             )
     if wanted is not None:
         raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")

@@ -24,7 +24,7 @@ from appliance.storage.store import Record
 from appliance.tsdb.encoding.columns import pack_column, unpack_column
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 from appliance.tsdb.format.ids import encode_id
-from appliance.tsdb.series.stats import COLUMNS, NOTHING_BROUGHT, REF, Extra, RollUpProgress
+from appliance.tsdb.series.stats import COLUMNS, NOTHING_IMPORTED, REF, Extra, RollUpProgress
 from appliance.util.cached_property import cached_property
 
 GROUP_BITS: Final = 10
@@ -39,23 +39,23 @@ RollUps = dict[int, RollUpProgress]
 """The progress of roll-ups, with the ref of the series as key."""
 
 
-_BROUGHT: Final = 0
-"""The width with which the start and the end of a series' brought windows are stored. No roll-up has it."""
+_IMPORTED: Final = 0
+"""The width with which the start and the end of a series' imported windows are stored. No roll-up has it."""
 
 
 def stored_progress(extra: Extra) -> RollUpProgress | None:
-    """Return what a record keeps of a series' roll-ups: their progress, and the span of the brought windows."""
-    if not extra.brought:
+    """Return what a record keeps of a series' roll-ups: their progress, and the span of the imported windows."""
+    if not extra.imported:
         return extra.roll_up
     marked_index, rolled_from = extra.roll_up or (0, ())
-    edges = (_BROUGHT, extra.brought.start), (_BROUGHT, extra.brought.stop)
+    edges = (_IMPORTED, extra.imported.start), (_IMPORTED, extra.imported.stop)
     return RollUpProgress(marked_index, (*rolled_from, *edges))
 
 
 def loaded_progress(stored: RollUpProgress | None) -> tuple[RollUpProgress | None, range]:
     """Undo `stored_progress`."""
-    if stored is None or [width for width, _ in stored.rolled_from[-2:]] != [_BROUGHT, _BROUGHT]:
-        return stored, NOTHING_BROUGHT
+    if stored is None or [width for width, _ in stored.rolled_from[-2:]] != [_IMPORTED, _IMPORTED]:
+        return stored, NOTHING_IMPORTED
     *rolled_from, (_, start), (_, end) = stored.rolled_from
     progress = RollUpProgress(stored.marked_index, tuple(rolled_from)) if stored.marked_index else None
     return progress, range(start, end)

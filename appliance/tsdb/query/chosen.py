@@ -78,14 +78,14 @@ class ChosenSeries:
         self._written_from = array[WRITTEN_FROM][rows]
         self.dropped_before = array[DROPPED_BEFORE][rows]
         self._segment_counts = array[SEGMENT_COUNT][rows]
-        self._brought_before = np.full(len(rows), NOTHING_DROPPED)
+        self._imported_before = np.full(len(rows), NOTHING_DROPPED)
         self.cuts: dict[int, tuple[Cut, ...]] = {}
         extras = stats.extras
         stored_offset = stats.stored_offset
         for position, row in enumerate(rows.tolist()):
             if row != NO_ROW and (extra := extras[row]) is not NOTHING_ELSE:
-                if extra.brought:
-                    self._brought_before[position] = extra.brought.stop
+                if extra.imported:
+                    self._imported_before[position] = extra.imported.stop
                 if extra.cuts:
                     self.cuts[position] = tuple(cut for cut in extra.cuts if cut.offset > stored_offset)
         self.corrected: dict[int, SeriesView] = {}
@@ -125,7 +125,7 @@ class ChosenSeries:
 
     def maybe_dropped(self, positions: Positions, first: int) -> Positions:
         """Return the series of numbers whose roll-ups may count readings from `first` on that they lack."""
-        is_dropped = np.maximum(self.dropped_before, self._brought_before) > first
+        is_dropped = np.maximum(self.dropped_before, self._imported_before) > first
         for position in self.corrected:
             # A series that it continues may be gone as a whole.
             own = next(self.correcting.corrections.links(names_of(self.key(position))))
@@ -137,7 +137,7 @@ class ChosenSeries:
     def end_with_kept(self, positions: Positions, last: int) -> NDArray[np.bool_]:
         """Return which series surely have their newest reading up to `last`, whatever a policy has dropped."""
         times = self.last_times[positions]
-        whole_from = np.maximum(self.dropped_before[positions], self._brought_before[positions])
+        whole_from = np.maximum(self.dropped_before[positions], self._imported_before[positions])
         is_kept: NDArray[np.bool_] = (whole_from <= times) & (times <= last)
         return is_kept & ~self.are_corrected(positions)
 

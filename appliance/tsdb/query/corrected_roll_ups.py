@@ -144,7 +144,7 @@ class CorrectedRollUp:
                 oldest = min(view.first_time if view else begin for view in views)
                 since = max(begin, self._windows.end_of(oldest - 1))
                 pieces = self._computed_windows(read_stored, since, until - 1)
-                if whole and not is_held and self._may_be_brought(whole):
+                if whole and not is_held and self._may_be_imported(whole):
                     pieces = _first_of_each([*pieces, *self._stored_windows(whole, read_stored)])
             yield from self._ending_earlier(begin, list(pieces)) if is_held else pieces
 
@@ -182,13 +182,13 @@ class CorrectedRollUp:
     def _stored_statistic(self, source: Names) -> SeriesView | None:
         return self._stored.found.get(self._rolled(source, self._name.statistic))
 
-    def _may_be_brought(self, interval: Interval) -> bool:
-        """Return whether an interval may have windows that an import or a site has brought without their readings."""
+    def _may_be_imported(self, interval: Interval) -> bool:
+        """Return whether an interval may have windows that were imported without their readings."""
         readings = self._readings.stored.found.get(interval.source)
         return (
             readings is not None
-            and readings.brought.start <= interval.last
-            and interval.first < readings.brought.stop
+            and readings.imported.start <= interval.last
+            and interval.first < readings.imported.stop
         )
 
     def _kept_from(self, source: Names) -> int:

@@ -210,7 +210,7 @@ def _may_reach_dropped(table: SeriesTable, spec: QuerySpec) -> bool:
     if (table.stats.array[DROPPED_BEFORE][candidates] > first).any():
         return True
     extras = table.stats.extras
-    return any(extras[row].brought.stop > first for row in candidates.tolist())
+    return any(extras[row].imported.stop > first for row in candidates.tolist())
 
 
 def _related_rows(

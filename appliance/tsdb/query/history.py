@@ -34,7 +34,7 @@ WIDTHS_MAX: Final = 2 * limits.ROLL_UPS_MAX
 """The roll-ups of a series that are compared. Each is checked against all finer ones, and anybody may write more."""
 
 COMPARED_WINDOWS: Final = 16_384
-"""The brought windows that are compared together."""
+"""The imported windows that are compared together."""
 
 SAMPLED_EDGES: Final = 4
 """The consecutive edges of a query's windows that show whether it cuts a roll-up. Two months may begin on a Monday."""
@@ -85,7 +85,7 @@ class History:
         """The spans that have neither readings nor roll-ups any more."""
 
         self.filled: list[range] = []
-        """The gaps in and near the span that brought windows fill."""
+        """The gaps in and near the span that imported windows fill."""
 
         self.is_swayed_by_grid = False
         """Whether a single total of the span would prefer other roll-ups."""
@@ -119,8 +119,8 @@ class History:
             self.is_swayed_by_grid |= of_total != [whole for whole, _ in counted]
         gaps = missing = _within([range(link.start, link.end)], born, gone_before)
         readings = self.readings.of(own) if own else None
-        brought = sources.brought[link.series.names]
-        compared = compared_span(readings, brought, self._span) if self._span else range(0)
+        imported = sources.imported[link.series.names]
+        compared = compared_span(readings, imported, self._span) if self._span else range(0)
         division = _Division(link, readings, [], [])
         self._divisions.append(division)
         preferred: list[Part] = []

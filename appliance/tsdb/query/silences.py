@@ -309,7 +309,7 @@ def _means_of(part: Part, first: int, last: int) -> Iterator[tuple[SeriesReader,
     stored = part.stored(TIME_MEAN_FIGURE)
     change = TIME_MAX + 1
     if stored:
-        # Brought windows may lack the weighted means that those around them have.
+        # Imported windows may lack the weighted means that those around them have.
         since, usable = (part.start, without_nan) if part.fills_gap else (stored.view.first_time, all_of)
         change = min(stored.first_from(since, 1, usable).times.tolist(), default=change)
     for statistic, since, through in (

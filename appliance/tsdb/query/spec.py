@@ -214,7 +214,7 @@ class RolledSpan(NamedTuple):
     width_ns: int
     windows: Windows
     fills_gap: bool = False
-    """Whether an import or a site has brought its windows. Such spans are listed only in and near the query's range."""
+    """Whether its windows were imported. Such spans are listed only in and near the query's range."""
 
 
 class Report(Struct):

@@ -79,7 +79,7 @@ class Totals:
                 yield from self._of_readings(low, high, spreader, caveats)
                 continue
             stored = StoredIncreases(part, self._kind, self._meter_edges[1:-1])
-            # In a filled gap, some rows are shares of the step across it, and others were brought. They do not add up.
+            # In a filled gap, some rows are shares of the step across it, and others were imported. They do not add up.
             trusted = stored.trusted(low, high) if self._has_rows and not part.fills_gap else ()
             # The gap before each trusted span is estimated. An empty span at the end closes the last gap.
             for since, until in [*trusted, (high + 1, high)]:

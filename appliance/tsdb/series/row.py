@@ -177,17 +177,17 @@ class Series:
         self.stats.extras[self.row] = self.extra._replace(roll_up=progress)
 
     @property
-    def brought(self) -> range:
-        return self.extra.brought
+    def imported(self) -> range:
+        return self.extra.imported
 
-    @brought.setter
-    def brought(self, span: range) -> None:
-        self.stats.extras[self.row] = self.extra._replace(brought=span)
+    @imported.setter
+    def imported(self, span: range) -> None:
+        self.stats.extras[self.row] = self.extra._replace(imported=span)
 
     @property
     def complete_from(self) -> int:
         """The time from which the series surely has every reading that its roll-ups count."""
-        return max(self.dropped_before, self.brought.stop)
+        return max(self.dropped_before, self.imported.stop)
 
     @property
     def cuts(self) -> tuple[Cut, ...]:

@@ -32,7 +32,7 @@ NOTHING_DROPPED: Final = -(1 << 63)
 NOTHING_WRITTEN: Final = (1 << 63) - 1
 """The value of written_from when nothing waits. A single reading at this very time is never rolled up."""
 
-NOTHING_BROUGHT: Final = range(NOTHING_DROPPED, NOTHING_DROPPED)
+NOTHING_IMPORTED: Final = range(NOTHING_DROPPED, NOTHING_DROPPED)
 
 COLUMNS: Final = (
     "ref", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
@@ -111,7 +111,7 @@ class Extra(NamedTuple):
 
     is_from_mqtt: the broker or a source has created the series.
 
-    brought: the span of all windows of its roll-ups that imports and sites have written (query/gaps/filled.py).
+    imported: the span of all windows of its roll-ups that imports and sites have written (query/gaps/filled.py).
     """
 
     unit: str = ""
@@ -119,7 +119,7 @@ class Extra(NamedTuple):
     roll_up: RollUpProgress | None = None
     cuts: tuple[Cut, ...] = ()
     is_from_mqtt: bool = False
-    brought: range = NOTHING_BROUGHT
+    imported: range = NOTHING_IMPORTED
 
 
 NOTHING_ELSE: Final = Extra()

@@ -15,7 +15,7 @@ from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.head import Cut, Head, HeadView
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import NOTHING_BROUGHT, NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
+from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_IMPORTED, NOTHING_WRITTEN, RollUpProgress
 
 
 class ReadStored(Protocol):
@@ -76,7 +76,7 @@ class SeriesView(Struct, frozen=True, eq=False):
     roll_up: RollUpProgress | None
     segment_count: int
     corrected: Corrected | None = None
-    brought: range = NOTHING_BROUGHT
+    imported: range = NOTHING_IMPORTED
 
     @property
     def where(self) -> str:
@@ -130,5 +130,5 @@ def view_series(series: Series) -> SeriesView:
         dropped_before=series.dropped_before,
         roll_up=series.roll_up,
         segment_count=series.segment_count,
-        brought=series.brought,
+        imported=series.imported,
     )

@@ -244,7 +244,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     """The time at which the readings begin, if earlier ones of the span were dropped."""
 
     fills_gaps: bool | UnsetType = UNSET
-    """Whether roll-ups that an import or a site has brought are drawn in gaps between the readings."""
+    """Whether imported roll-ups are drawn in gaps between the readings."""
 
     step_ms: float = 0
     """The width of a window, or 0 for readings."""
@@ -406,7 +406,7 @@ async def _history(node: AnyNode, asked: ChartRequest) -> list[RolledSpan]:
     chain = node.state.corrections.present.chain((asked.sensor, asked.metric))
     found = (node.state.find_series(*link.names) for link in chain)
     spec = asked.query(Aggregation.LAST)
-    if not any(series and (series.brought or series.first_time < series.dropped_before) for series in found):
+    if not any(series and (series.imported or series.first_time < series.dropped_before) for series in found):
         spec = replace(spec, end=asked.start)
     return (await read_reported(node, spec))[1].rolled
 

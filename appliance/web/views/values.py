@@ -187,7 +187,7 @@ def version_of(state: StateMachine, description: Description) -> int:
     ):
         facts.append([correction.id for correction in corrections.of_series(names).corrections])
         if series := state.find_series(*names):
-            facts += series.series_ref, series.dropped_before, series.brought
+            facts += series.series_ref, series.dropped_before, series.imported
             facts += state.delete_count(*names), state.rewrite_stamp(series)
     return zlib.crc32(repr(facts).encode())
 

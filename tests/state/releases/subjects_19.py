@@ -118,7 +118,7 @@ def retention_round(node, sensor):
     )
 
 
-def _brought_windows(node, sensor, width_ns):
+def _imported_windows(node, sensor, width_ns):
     """Return roll-ups as an import or a site brings them: before, among or after the readings."""
     one = node.one
     first = one(NOW - DAY, NOW - HOUR, node.unix_ns - MINUTE, node.unix_ns)
@@ -157,8 +157,8 @@ def brought_roll_ups(node):
     globs, roll_ups = {"sensor": glob, "metric": metric}, [{"width_nano": width_ns, "keep_nano": 9 * DAY}]
     return [
         *retention_round(node, sensor),
-        *[_brought_windows(node, sensor, one(MINUTE, MINUTE, HOUR))] * 8,
-        *[_brought_windows(node, "c", HOUR)] * (1 if node.state.find_series("c", "m@1h.max") else 30),
+        *[_imported_windows(node, sensor, one(MINUTE, MINUTE, HOUR))] * 8,
+        *[_imported_windows(node, "c", HOUR)] * (1 if node.state.find_series("c", "m@1h.max") else 30),
         *[node.write({(sensor, "m"): (1.0,)})] * 3,
         *[write_batch(node.state, [Reading(sensor, "m", NOW - 2 * DAY, 1.0)])] * 3,
         *[Operation(set_policy={"policy": globs | {"keep_nano": one(DAY, 2 * DAY), "roll_ups": roll_ups}})]

@@ -87,7 +87,7 @@ def first_and_last(node):
     """Return computed and forwarded ends of windows, and so many of them that they fill their allowance."""
     one, sensor = node.one, node.one("a", "b")
     metric = roll_up_metric("m", MINUTE, one(*END_FIGURES))
-    brought = [Reading(sensor, metric, NOW - one(1, 2, 90) * MINUTE, 2.0)]
+    imported = [Reading(sensor, metric, NOW - one(1, 2, 90) * MINUTE, 2.0)]
     many = [
         Reading("z", roll_up_metric(f"m{n}", MINUTE, "last"), NOW, 1.0) for n in range(one(150, 170, 190))
     ]
@@ -95,7 +95,7 @@ def first_and_last(node):
     return [
         *node.some(_round_with_ends(node, sensor), 20),
         *[node.write({(sensor, "m"): (1.0,)})] * 8,
-        *[written_by(node, "site:n", brought)] * 3,
+        *[written_by(node, "site:n", imported)] * 3,
         Operation(change_forwarding={"add_marks": marks}),
         Operation(set_alarm={"rule": HIGH | {"name": "high", "sensor": "[ab]", "metric": metric}}),
         Operation(delete_series={"sensor": sensor, "metric": one("m", metric)}),

@@ -139,7 +139,7 @@ def test_imported_windows_before_the_first_reading_stand_for_dropped_ones(level,
     node.reopen()
     series = node.state.find_series("pool", "t")
     assert series.dropped_before == dropped_before
-    assert series.brought == range(2 * HOUR_NS if level == features.V0_9 else 0)
+    assert series.imported == range(2 * HOUR_NS if level == features.V0_9 else 0)
     assert series.roll_up is None
     assert node.hash() == node.hash_of_the_log()
 

@@ -94,8 +94,8 @@ def test_records_have_golden_bytes(table: str) -> None:
 
 
 @pytest.mark.parametrize("progress", [None, RollUpProgress(9, ((60, -1),))])
-def test_brought_windows_follow_the_progress_with_the_width_0(progress: RollUpProgress | None) -> None:
-    stored = stored_progress(Extra(roll_up=progress, brought=range(-2, 7)))
+def test_imported_windows_follow_the_progress_with_the_width_0(progress: RollUpProgress | None) -> None:
+    stored = stored_progress(Extra(roll_up=progress, imported=range(-2, 7)))
     golden = "0000000000000000 fffffffffffffffe 0000000000000000 0000000000000007"
     record = stats_record(0, figures(1), {5: stored})[2]
     assert record.hex().endswith(golden.replace(" ", ""))

@@ -1,6 +1,6 @@
-"""Finds where the windows that an import or a site has brought count readings which the series lacks.
+"""Finds where windows that were imported, from a file or a site, count readings which the series lacks.
 
-`apply` cannot tell, because it reads no readings. It records only the span of all such windows (`Series.brought`). A
+`apply` cannot tell, because it reads no readings. It records only the span of all such windows (`Series.imported`). A
 backup brings the readings too, and then no window is needed. Any thread, one at a time.
 """
 
@@ -26,15 +26,15 @@ Counted = tuple[Times, Times, Integers]
 """The first and last times of some readings, summaries or windows, and the number of readings in each."""
 
 
-def compared_span(readings: SeriesReader | None, brought: range, span: Span) -> range:
-    """Return the part of `brought` that matters to a query: its range, with the steps into it and out of it."""
+def compared_span(readings: SeriesReader | None, imported: range, span: Span) -> range:
+    """Return the part of `imported` that matters to a query: its range, with the steps into it and out of it."""
     first, last = span.first - MARGIN_NS_MAX, span.last + MARGIN_NS_MAX
-    if readings and brought.start <= last and first < brought.stop:
-        if brought.start < span.first:
+    if readings and imported.start <= last and first < imported.stop:
+        if imported.start < span.first:
             first = max([first, *readings.last_before(span.first, 1).times.tolist()])
-        if span.last < brought.stop - 1:
+        if span.last < imported.stop - 1:
             last = min([last, *readings.first_from(span.last + 1, 1).times.tolist()])
-    return range(max(first, brought.start), min(last + 1, brought.stop))
+    return range(max(first, imported.start), min(last + 1, imported.stop))
 
 
 def filled_runs(

@@ -25,7 +25,7 @@ from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.windows import Numbering
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import NOTHING_BROUGHT, StatColumns, recorded_holes, recorded_times
+from appliance.tsdb.series.stats import NOTHING_IMPORTED, StatColumns, recorded_holes, recorded_times
 from appliance.tsdb.series.view import SeriesView, view_series
 from appliance.util.cached_property import cached_property
 
@@ -40,7 +40,7 @@ class Sources(NamedTuple):
     dropped_before: dict[Names, int]
     """For each series of the chain, the time before which it has lost its readings. A resting one has no view."""
 
-    brought: dict[Names, range]
+    imported: dict[Names, range]
     """For each series of the chain, the span of the windows that imports and sites have written."""
 
     @property
@@ -113,11 +113,11 @@ class SourceIndex:
             source: Series(self._stats, known[source]).dropped_before if source in known else TIME_MIN
             for source in chain
         }
-        brought = {
-            source: Series(self._stats, known[source]).brought if source in known else NOTHING_BROUGHT
+        imported = {
+            source: Series(self._stats, known[source]).imported if source in known else NOTHING_IMPORTED
             for source in chain
         }
-        return Sources(names, corrections, views, widths, dropped_before, brought)
+        return Sources(names, corrections, views, widths, dropped_before, imported)
 
     def _widths(self, names: Names) -> list[RollUpName]:
         """Return the roll-ups of a series, one for each width, the finest first.
@@ -157,7 +157,7 @@ class Part(Struct, frozen=True, eq=False):
     _sources: Sources
     _reader: SeriesReader
     fills_gap: bool = False
-    """Whether its windows were brought into a gap of the finer sources, and are no trace of a drop."""
+    """Whether its windows were imported into a gap of the finer sources, and are no trace of a drop."""
 
     def stored(self, statistic: str) -> SeriesReader | None:
         """Return a reader of one statistic of the roll-up, such as "max", without corrections.
@@ -203,7 +203,7 @@ class Part(Struct, frozen=True, eq=False):
         extents = {
             (view.reading_count, view.first_time, view.last_time) for view in (stored.view, self.maxima.view)
         }
-        return len(extents) > 1 and bool(self._sources.brought[self.link.series.names])
+        return len(extents) > 1 and bool(self._sources.imported[self.link.series.names])
 
     def exact(self, statistic: str) -> SeriesReader | None:
         """Do as `stored`, but take counts that are floats for missing."""

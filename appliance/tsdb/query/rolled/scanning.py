@@ -86,7 +86,7 @@ class ScanRollUps:
         """Whether `lost` has found all that each series lacks, because windows count all its dropped readings."""
 
         self.lost_before = np.full(len(chosen), TIME_MIN)
-        """For each series, the end of the last gap that brought windows fill, and that a function of readings met."""
+        """For each series, the end of the last gap that imported windows fill, and that a function of readings met."""
 
         self.caveats = Caveats(TIME_MIN, TIME_MAX, 1)
         self.has_estimated_times = False
@@ -220,4 +220,4 @@ def _maxima(sources: Sources) -> Iterator[tuple[RollUpName, SeriesView, int]]:
         own = views.get((sensor, metric))
         for roll_up in roll_ups:
             maxima = views[sensor, roll_up_metric(metric, roll_up.width, "max")]
-            yield roll_up, maxima, max(own.dropped_before, own.brought.stop) if own else TIME_MAX
+            yield roll_up, maxima, max(own.dropped_before, own.imported.stop) if own else TIME_MAX
