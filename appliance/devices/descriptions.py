@@ -84,7 +84,7 @@ class Descriptions:
         text = None if numbers and numbers.value_type else find(sensor, metric, is_text=True)
         series = text or numbers
         unit = numbers.unit if numbers else ""
-        if not unit and not text and (numbers is None or numbers.is_resting):
+        if not unit and not text and (numbers is None or numbers.is_emptied):
             unit = self._state.unit_of_roll_ups(sensor, metric)
         return SeriesFacts(
             sensor,

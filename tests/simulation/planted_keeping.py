@@ -13,7 +13,7 @@ from appliance.state.corrections import CorrectionTable
 from appliance.state.forward.generation import Generation
 from appliance.state.forward.position import MarkedPosition
 from appliance.state.forward.table import MarkTable
-from appliance.state.retention.resting import RestingSeries
+from appliance.state.retention.emptied import EmptiedSeries
 from tests.simulation.bugs import Bug, Search
 from tests.simulation.keeping import scripts
 from tests.simulation.mutation import Patch, mutate
@@ -65,7 +65,7 @@ def corrections_rest_after_a_restart(patch: Patch) -> None:
 
 def emptied_series_vanishes(patch: Patch) -> None:
     """Delete a series with its last reading, although it has roll-ups."""
-    patch.setattr(RestingSeries, "remember", lambda *_: None)
+    patch.setattr(EmptiedSeries, "remember", lambda *_: None)
 
 
 def late_readings_get_no_mark(patch: Patch) -> None:

@@ -35,7 +35,8 @@ def of_missing_readings(
     """Return marks for those of some series that are roll-ups, from a time on, where their source may lack readings.
 
     That is before its first reading, in its dropped time, and where windows were imported. Queries use no others
-    either. is_selected: tests the metric of a source.
+    either.
+    is_selected: tests the metric of a source.
     """
 
     @cache

@@ -154,7 +154,7 @@ class WriterTable:
         return mark_of(writer) not in marks and all(map(is_database, marks))
 
     def is_foreign(self, writer: str, series: Series) -> bool:
-        """Return whether a writer is a site with a name, and the series is another's. It may be a resting one."""
+        """Return whether a writer is a site with a name, and the series is another's. It may be an emptied one."""
         own = _NO_HOLDER, mark_of(writer), mark_of(without_site(writer)), mark_of(UNNAMED_SITE)
         if not is_named_site(writer) or self._holder_of(series.series_ref) in own:
             return False
@@ -240,10 +240,10 @@ class WriterTable:
             elif (series := series_by_ref(table, ref)) and split_twin(series.sensor)[1] == writer:
                 self._note_twin(writer)
 
-    def take_resting(self, table: SeriesTable, writer: str, sources: Iterable[Names]) -> None:
+    def take_emptied(self, table: SeriesTable, writer: str, sources: Iterable[Names]) -> None:
         """Give a writer the free series of which there are only the roll-ups imported from it."""
         for names in sources:
-            if (series := table.find(*names)) and series.is_resting and self.is_free(series):
+            if (series := table.find(*names)) and series.is_emptied and self.is_free(series):
                 self._hold([series.series_ref], mark_of(writer))
 
     def take_imported(self, table: SeriesTable, origins: Iterable[AddOrigins.Added]) -> None:

@@ -192,7 +192,7 @@ class SeriesRewrite:
                 self.emptied[series.series_ref] = key_of(series.sensor, series.metric)
                 continue
             if series.value_type is None and (stored := self._rows.get(series.series_ref)):
-                # These make a resting series of it.
+                # These make an emptied series of it.
                 for column in (stats.FIRST_TIME, stats.LAST_TIME, stats.LAST_BITS, stats.DROPPED_BEFORE):
                     row[column] = stored[column]
             rows.append(row)

@@ -78,7 +78,7 @@ class SeriesRows(NamedTuple):
     """Those of the separated databases."""
 
     def kind(self, row: int) -> int:
-        """Return the kind of a series' readings. Of a resting series, return the kind that they had."""
+        """Return the kind of a series' readings. Of an emptied series, return the kind that they had."""
         # Read first: a write that wakes the series sets the kind before the value.
         former: int = self.last_bits[row]
         return self.kinds[row] or former

@@ -47,7 +47,8 @@ class ChosenSeries:
 
     A series that does not exist has NO_KIND. `first_times` are lower bounds: a drop may have taken the first readings.
     `cuts` has the drops that the store does not know yet, by position. `corrected` has the views of the series that
-    corrections concern, or that rest. Their kinds and times are those of the views, and their `last_bits` mean nothing.
+    corrections concern, or that are emptied. Their kinds and times are those of the views, and their `last_bits` mean
+    nothing.
     """
 
     def __init__(
@@ -91,11 +92,11 @@ class ChosenSeries:
         self.corrected: dict[int, SeriesView] = {}
         if correcting.corrections:
             self._correct(stats, correcting)
-        is_resting = (
+        is_emptied = (
             (rows != NO_ROW) & (array[KIND][rows] == NO_KIND) & (self.dropped_before != NOTHING_DROPPED)
         )
-        for position in np.flatnonzero(is_resting).tolist():
-            self._take_view(position, correcting.resting_view(stats, int(rows[position])))
+        for position in np.flatnonzero(is_emptied).tolist():
+            self._take_view(position, correcting.emptied_view(stats, int(rows[position])))
 
     def _correct(self, stats: StatColumns, correcting: Correcting) -> None:
         """Make the view of each series that has corrections, and overwrite its columns with the view's."""

@@ -150,8 +150,8 @@ class Correcting:
             return CorrectedRollUp(own, name, self.corrections, find).view
         return CorrectedReadings(names_of(key), self.corrections, find).view(own)
 
-    def resting_view(self, stats: StatColumns, row: int) -> SeriesView:
-        """Return the view of a resting series. It has no readings but those of the series that it continues."""
+    def emptied_view(self, stats: StatColumns, row: int) -> SeriesView:
+        """Return the view of an emptied series. It has no readings but those of the series that it continues."""
         series = Series(stats, row)
         own = replace(view_series(series), value_type=VALUE_TYPES[int(series.last_value)])
         find = partial(self._find, stats, False) if self.concerns(series.key) else lambda _: None

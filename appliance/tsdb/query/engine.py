@@ -238,8 +238,8 @@ def _begin_capture(
 
     def take(series: Series) -> Series | None:
         kind = series.stats.kind[series.row]
-        # A query of the whole history finds a resting series by its roll-ups, as it does any name that has only these.
-        has_numbers = kind != NO_KIND or (series.is_resting and spec.aggregations and not spec.from_history)
+        # A query of the whole history finds an emptied series by its roll-ups, as it does any name that has only these.
+        has_numbers = kind != NO_KIND or (series.is_emptied and spec.aggregations and not spec.from_history)
         is_wanted = kind == TEXT_KIND or (has_numbers and spec.include_numbers)
         return series if is_wanted else None
 

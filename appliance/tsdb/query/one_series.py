@@ -172,8 +172,8 @@ class SeriesQuery:
                 lost = rolled.lost_to_end(spec.first, spec.last, kind.name.lower())
             else:
                 lost = rolled.lost(spec.first, spec.last)
-            # A resting series must not keep the others from an answer. So a last value stays empty, and so does a total
-            # for which no later start would help.
+            # An emptied series must not keep the others from an answer. So a last value stays empty, and so does a
+            # total for which no later start would help.
             is_hopeless = TIME_MIN < lost.works_from <= spec.first
             if lost and not spec.has_steps and kind is not Aggregation.LAST and not is_hopeless:
                 raise self._refusal(kind, lost)

@@ -27,7 +27,7 @@ class Series:
     """The stats of one series.
 
     - `value_type` is None until the first reading, and `labels` until SetSeries.
-    - `last_value` is the value at `last_time`. For text it is the text's id. A resting series has no value
+    - `last_value` is the value at `last_time`. For text it is the text's id. An emptied series has no value
       type, and here the kind that its readings had.
     - `reading_count` counts the readings that were ever written, also those that are overwritten or gone.
     - `size_bytes` is the size of the durable blocks.
@@ -73,8 +73,8 @@ class Series:
         return VALUE_TYPES.get(self.stats.kind[self.row])
 
     @property
-    def is_resting(self) -> bool:
-        """Whether the series has no readings, and lives on in its roll-ups (state/retention/resting.py)."""
+    def is_emptied(self) -> bool:
+        """Whether the series has no readings, and lives on in its roll-ups (state/retention/emptied.py)."""
         return bool(self.stats.kind[self.row] == NO_KIND and self.dropped_before != NOTHING_DROPPED)
 
     @property

@@ -39,10 +39,10 @@ async def test_floats_for_the_integers_of_a_local_program_are_refused_at_once(po
     assert held(port) is INTEGER_TYPE
 
 
-async def test_integers_wake_a_resting_series_of_floats_with_the_type_of_its_roll_ups(port):
+async def test_integers_wake_an_emptied_series_of_floats_with_the_type_of_its_roll_ups(port):
     await forward(port, NORTH, {0: 21.5})
     await port.node.store("s", "m.w@1h.max", {THEN: 21.5})
     await port.node.write(drop_readings([("s", "m.w", THEN + 1)]), deadline_ns=None)
-    assert port.node.state.find_series("s", "m.w").is_resting
+    assert port.node.state.find_series("s", "m.w").is_emptied
     await forward(port, NORTH | INTEGERS, {10: 220})
     assert held(port) is FLOAT_TYPE

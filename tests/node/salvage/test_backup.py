@@ -322,7 +322,7 @@ def test_a_damaged_store_is_salvaged_to_a_stick_without_symbolic_links(
     assert check(original, data)[0]
 
 
-def test_a_resting_series_outlasts_the_rewrite_of_a_damaged_store(tmp_path: Path) -> None:
+def test_an_emptied_series_outlasts_the_rewrite_of_a_damaged_store(tmp_path: Path) -> None:
     house = House(tmp_path / "data")
     house.write({"meter": 2, "cellar": 2_100})
     house.commit(write_readings([columns([0], [2.0], "meter", "m@1h.max")]))
@@ -335,5 +335,5 @@ def test_a_resting_series_outlasts_the_rewrite_of_a_damaged_store(tmp_path: Path
     assert salvaged.losses.series, "nothing was damaged"
     before, after = (state.find_series("meter", "m") for state in (house.state, salvaged.state))
     assert after is not None
-    assert after.is_resting
+    assert after.is_emptied
     assert (after.dropped_before, after.last_value) == (START_NS + DAY_NS, before and before.last_value)

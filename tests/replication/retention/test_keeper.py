@@ -354,7 +354,7 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
         submit(made, leader, write(times, [20.0] * 100))
         run_until_clocks_are_known(made)
         made.run_for(5_000)
-        assert leader.core.state.find_series("greenhouse", "t").is_resting
+        assert leader.core.state.find_series("greenhouse", "t").is_emptied
         figures = [metric for _, metric in leader.core.state.series_names() if metric != "t"]
         before = {metric: values_of(leader, metric) for metric in figures}
         assert sum(before["t@1h.count"].values()) == 100
@@ -363,7 +363,7 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
             made.run_for(3_000)
             assert {metric: values_of(leader, metric) for metric in figures} == before
         made.run_for(5_000)
-        assert leader.core.state.find_series("greenhouse", "t").is_resting, "it goes as the others did"
+        assert leader.core.state.find_series("greenhouse", "t").is_emptied, "it goes as the others did"
         fresh = made.clock.wall_ns() - 3 * HOUR_NS
         submit(made, leader, write([fresh], [7.0]))
         made.run_for(5_000)

@@ -210,15 +210,15 @@ class Ledger(Checker):
             self._corrections.check(core.state, self.owed, shown, where)
 
     def _check_sources(self, state: StateMachine, content: Content, where: str) -> None:
-        """Check that no series rests without roll-ups, and that none whose readings retention took has vanished."""
+        """Check that each emptied series has roll-ups, and that none whose readings retention took has vanished."""
         rolled = (names_of(key) for key, held in content.items() if held and is_roll_up(names_of(key)[1]))
         sources = {key_of(sensor, rolled_from(metric)[0]) for sensor, metric in rolled}
         for key in {*self.owed, *sources}:
             series = state.series_by_key(key)
-            if series is not None and series.is_resting:
-                self._counts["checked_resting"] += 1
+            if series is not None and series.is_emptied:
+                self._counts["checked_emptied"] += 1
                 has_roll_ups = bool(state.corrections.roll_ups_of([series.names]))
-                require(has_roll_ups, "series_left", f"{where}: {key!r} rests without a roll-up")
+                require(has_roll_ups, "series_left", f"{where}: {key!r} is emptied without a roll-up")
             is_vanished = series is None and key in sources and key not in self._deleted_from
             require(not is_vanished, "series_lost", f"{where}: {key!r} is gone, but its roll-ups are there")
 

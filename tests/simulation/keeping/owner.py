@@ -48,7 +48,7 @@ SERIES: Final[tuple[Series, ...]] = (
     ("roof", "rain", int),
 )
 RETIRED: Final[Series] = ("pond", "temperature", float)
-"""A sensor that sent only in the first days, so that a policy with roll-ups lets it rest."""
+"""A sensor that sent only in the first days, so that a policy with roll-ups leaves it emptied."""
 
 RETIRED_DAYS: Final = 10
 PATTERNS: Final = (("*", "*"), ("cellar", "*"), ("cellar", "temperature"), ("roof", "*"), ("*", "*e"))

@@ -110,7 +110,7 @@ def a_series_rests_while_a_follower_is_down() -> None:
         world.run_until(lambda: world.counts["absent_by_policy"] > 0)
         world.restart(follower)
         finish(world)
-        assert world.counts["checked_resting"], "no series rests"
+        assert world.counts["checked_emptied"], "no series is emptied"
 
 
 def the_only_voter_starts_from_an_old_image() -> None:

@@ -146,7 +146,7 @@ def test_each_new_record_is_in_the_stores_of_level_19() -> None:
     assert {key[:1] for key in settings} >= {b"o", b"w", b"x", b"y"}
     assert {key[9:10] for key in settings if key.startswith(b"o")} == {b"", b"c", b"l", b"t"}
     assert ("keys", "02") in formats(stores)
-    assert any(one.is_resting for one in series)
+    assert any(one.is_emptied for one in series)
     assert any(one.imported for one in series)
     assert any(one.metric.endswith(".min") and one.roll_up for one in series), "a hole"
     assert any(one.cursor for state in states for one in state.alarms.instances.values())

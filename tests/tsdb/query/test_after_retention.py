@@ -836,7 +836,7 @@ async def test_a_window_that_a_strike_touches_is_missing(node) -> None:
     assert total(node, Aggregation.MAX) == ([94], [(Reason.DROPPED, 1)])
 
 
-async def test_a_resting_series_shows_under_its_name_and_in_its_successor(node) -> None:
+async def test_an_emptied_series_shows_under_its_name_and_in_its_successor(node) -> None:
     await store_hours(node, kind=lambda value: value + 0.5)
     await roll_up(node, "a")
     rms, _ = total(node, Aggregation.RMS)

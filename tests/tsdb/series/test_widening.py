@@ -151,13 +151,13 @@ def rolled_up(node: Cluster) -> command_pb2.Operation:
     return command_pb2.Operation(roll_up=rolled)
 
 
-@pytest.mark.parametrize(("metric", "is_resting"), [("m", False), ("m", True), ("m@1h.max", False)])
-def test_a_series_and_the_roll_ups_of_its_type_widen_together(metric: str, is_resting: bool) -> None:
+@pytest.mark.parametrize(("metric", "is_emptied"), [("m", False), ("m", True), ("m@1h.max", False)])
+def test_a_series_and_the_roll_ups_of_its_type_widen_together(metric: str, is_emptied: bool) -> None:
     node = Cluster()
     node.commit(rolled_up(node))
-    if is_resting:
+    if is_emptied:
         node.commit(drop_readings([("s", "m", DAY_NS)]))
-        assert node.state.find_series("s", "m").is_resting
+        assert node.state.find_series("s", "m").is_emptied
     node.commit(sent(node, {2 * DAY_NS: 0.5}, "m@1h.mean"))
     assert types(node)["m@1h.min"] is INTEGER_TYPE
     node.commit(sent(node, {2 * DAY_NS: 0.5}, metric))

@@ -38,7 +38,7 @@ class Sources(NamedTuple):
     views: StoredViews
     widths: dict[Names, list[RollUpName]]
     dropped_before: dict[Names, int]
-    """For each series of the chain, the time before which it has lost its readings. A resting one has no view."""
+    """For each series of the chain, the time before which it has lost its readings. An emptied one has no view."""
 
     imported: dict[Names, range]
     """For each series of the chain, the span of the windows that imports and sites have written."""
@@ -66,13 +66,13 @@ class SourceIndex:
     def _all_rows_by_name(self) -> dict[Names, int]:
         keys = self._stats.keys
         found = (Series(self._stats, row) for row in self._rows)
-        rows = (series.row for series in found if series.value_type is not None or series.is_resting)
+        rows = (series.row for series in found if series.value_type is not None or series.is_emptied)
         return {names_of(keys[row]): row for row in rows if not is_text_key(keys[row])}
 
     @cached_property
     def _rows_by_name(self) -> dict[Names, int]:
         rows = self._all_rows_by_name.items()
-        return {names: row for names, row in rows if not Series(self._stats, row).is_resting}
+        return {names: row for names, row in rows if not Series(self._stats, row).is_emptied}
 
     @cached_property
     def _roll_ups(self) -> dict[Names, list[Names]]:

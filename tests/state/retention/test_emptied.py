@@ -76,7 +76,7 @@ def test_vanished_series_come_back_only_within_the_limit():
 
 
 @pytest.mark.parametrize("is_stored", [False, True])
-def test_a_resting_series_keeps_its_attributes_and_goes_with_its_last_roll_up(is_stored):
+def test_an_emptied_series_keeps_its_attributes_and_goes_with_its_last_roll_up(is_stored):
     node = Cluster()
     roll_up(node, "pool")
     attributes = {"sensor": "pool", "metric": "t", "unit": "K", "labels": {"depth": "1"}}

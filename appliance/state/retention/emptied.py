@@ -1,4 +1,4 @@
-"""Resting series: those whose readings are all dropped, and whose roll-ups remain.
+"""Emptied series: those whose readings are all dropped, and whose roll-ups remain.
 
 Such a series is deleted like any other, which frees its readings and ends its alarms. It then gets a new row without
 readings, which has its names, unit, labels and origins, and the time of the drop. The next reading wakes it.
@@ -18,8 +18,8 @@ from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra, recorded_times
 from appliance.tsdb.series.table import Remains, SeriesTable
 
 
-class RestingSeries:
-    """Adds and ends resting series."""
+class EmptiedSeries:
+    """Adds and ends emptied series."""
 
     def __init__(self, series: SeriesTable) -> None:
         """Begin at the newest level."""
@@ -27,36 +27,36 @@ class RestingSeries:
         self.is_enabled = True
         """Whether the state has features.V0_9."""
 
-        self._emptied: dict[Names, Remains] = {}
+        self._remembered: dict[Names, Remains] = {}
 
     def remember(self, series: Series, dropped_before: int = NOTHING_DROPPED) -> None:
-        """Note a series that is about to be deleted with its last reading. `add_emptied` must follow."""
+        """Note a series that is about to be deleted with its last reading. `add_remembered` must follow."""
         dropped_before = max(dropped_before, series.complete_from)
         if self.is_enabled and not series.is_text and dropped_before != NOTHING_DROPPED:
             extra = Extra(
                 series.unit, series.labels, is_from_mqtt=series.is_from_mqtt, imported=series.imported
             )
-            self._emptied[series.names] = Remains(
+            self._remembered[series.names] = Remains(
                 kind_of(series.value_type), dropped_before, extra, series.packed_origins
             )
 
-    def add_emptied(self) -> None:
+    def add_remembered(self) -> None:
         """Bring back the remembered series that were deleted and have roll-ups. They take the places that they had."""
-        if not self._emptied:
+        if not self._remembered:
             return
-        emptied, self._emptied = self._emptied, {}
-        rolled = self._with_roll_ups(set(emptied))
-        gone = (names for names in emptied if names in rolled and self._series.find(*names) is None)
-        self._series.add_resting({key_of(*names): emptied[names] for names in gone})
+        remembered, self._remembered = self._remembered, {}
+        rolled = self._with_roll_ups(set(remembered))
+        gone = (names for names in remembered if names in rolled and self._series.find(*names) is None)
+        self._series.add_emptied({key_of(*names): remembered[names] for names in gone})
 
     def end_without_roll_ups(self, count: int) -> None:
-        """Delete the resting series whose last roll-up was among the `count` series that were just deleted."""
+        """Delete the emptied series whose last roll-up was among the `count` series that were just deleted."""
         if not (self.is_enabled and count):
             return
         keys = (key for _, key in self._series.deleted[-count:])
         sources = {self._source_of(key) for key in keys if is_roll_up_key(key)}
-        resting = {names for names in sources if (found := self._series.find(*names)) and found.is_resting}
-        self._series.delete_keys([key_of(*names) for names in sorted(resting - self._with_roll_ups(resting))])
+        emptied = {names for names in sources if (found := self._series.find(*names)) and found.is_emptied}
+        self._series.delete_keys([key_of(*names) for names in sorted(emptied - self._with_roll_ups(emptied))])
 
     def add_vanished(self) -> None:
         """Bring back the series that retention has deleted below features.V0_9, as far as the limit has room.
@@ -95,11 +95,11 @@ class RestingSeries:
                 if len(added) < room:
                     added[key_of(*names)] = remains
             elif own.value_type is None:
-                table.set_resting(own, remains.kind, max(own.dropped_before, remains.dropped_before))
+                table.set_emptied(own, remains.kind, max(own.dropped_before, remains.dropped_before))
             else:
                 table.begin_change(own)
                 own.dropped_before = max(own.dropped_before, remains.dropped_before)
-        table.add_resting(added)
+        table.add_emptied(added)
 
     def _source_of(self, key: SeriesKey) -> Names:
         sensor, metric = names_of(key)
