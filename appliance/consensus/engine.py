@@ -15,7 +15,7 @@ from appliance.consensus.events import EventLog
 from appliance.consensus.fitness import UNFIT_MS
 from appliance.consensus.flow import Flow
 from appliance.consensus.guard import Guard
-from appliance.consensus.link_trial import LinkTrial
+from appliance.consensus.link_probe import LinkProber
 from appliance.consensus.log import LogImage
 from appliance.consensus.old_entries import OldEntries, ReadLog
 from appliance.consensus.options import ConsensusOptions
@@ -89,8 +89,8 @@ class Engine:
             Confirmations(options.heartbeat_ns),
         )
         self._promises = Promises(self._replica)
-        link_trial = LinkTrial(self._replica, send_bulk)
-        self._guard = Guard(self._replica, self._promises, may_take_over, link_trial, self._snapshot_needed)
+        link_prober = LinkProber(self._replica, send_bulk)
+        self._guard = Guard(self._replica, self._promises, may_take_over, link_prober, self._snapshot_needed)
         self._report_snapshot_needed = on_snapshot_needed
         self._on_configured = on_configured
         self._schedule_tick = schedule_tick

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from appliance.consensus.core import Core, Message
 from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
-from appliance.consensus.link_trial import LinkTrial
+from appliance.consensus.link_probe import LinkProber
 from appliance.consensus.old_entries import OldEntries
 from appliance.consensus.overtaking import Overtaking
 from appliance.consensus.promises import Promises
@@ -67,13 +67,13 @@ class Guard:
         replica: Replica,
         promises: Promises,
         may_take_over: Callable[[int], bool],
-        link_trial: LinkTrial,
+        link_prober: LinkProber,
         on_snapshot_needed: Callable[[MemberId], None],
     ) -> None:
         self._replica = replica
         self._promises = promises
         self._may_take_over = may_take_over
-        self._link_trial = link_trial
+        self._link_prober = link_prober
         self._on_snapshot_needed = on_snapshot_needed
         self._voters_for_me: set[MemberId] = set()
         self._ack_count = 0
@@ -294,18 +294,18 @@ class Guard:
             case "stale_term":
                 self.follow_term(member, frame.term)
             case "link_trial" | "link_probe" | "link_trial_passed":
-                self._on_trial_frame(member, frame)
+                self._on_probe_frame(member, frame)
             case _:
                 self._replica.drop(f"unknown_kind_{kind}", member)
 
-    def _on_trial_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+    def _on_probe_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.HasField("link_probe"):
-            self.slow_link.on_probe(member, frame.link_probe)
-            self._link_trial.on_probe(member, frame.link_probe)
+            self.slow_link.on_ping(member, frame.link_probe)
+            self._link_prober.on_ping(member, frame.link_probe)
         elif frame.HasField("link_trial_passed"):
-            self.slow_link.on_trial_passed(member, frame.link_trial_passed)
+            self.slow_link.on_probe_passed(member, frame.link_trial_passed)
         elif self.core.leader == member:
-            self._link_trial.begin(member, frame.link_trial)
+            self._link_prober.begin(member, frame.link_trial)
 
     def on_receiving(self, member: MemberId) -> None:
         """Take a part of a peer's frame as a sign of life, since its heartbeats or answers wait behind it (H54)."""

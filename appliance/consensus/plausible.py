@@ -11,7 +11,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from appliance.consensus.link_trial import PROBE_BYTES_MAX
+from appliance.consensus.link_probe import PING_BYTES_MAX
 from appliance.consensus.slow_link import GOAL_BYTES_MAX
 from appliance.errors import Fatal
 from appliance.limits import ENTRY_BYTES_MAX, KIB, SNAPSHOT_CHUNK_BYTES
@@ -52,7 +52,7 @@ def implausible(frame: peer_pb2.Frame, own_term: int) -> str:
         case "link_trial":
             return "" if frame.link_trial.goal_bytes <= GOAL_BYTES_MAX else "impossible_number"
         case "link_probe":
-            return "" if len(frame.link_probe.padding) <= PROBE_BYTES_MAX else "impossible_number"
+            return "" if len(frame.link_probe.padding) <= PING_BYTES_MAX else "impossible_number"
         case "snapshot_chunk":
             return _of_chunk(frame.term, frame.snapshot_chunk)
     return ""

@@ -36,9 +36,9 @@ class LinkUse(Struct):
     received_bytes: int = 0
     """Forwarded writes, and parts of frames."""
 
-    probed_bytes: int = 0
-    probe_count: int = 0
-    """The padding and the probes of its latest trial."""
+    pinged_bytes: int = 0
+    ping_count: int = 0
+    """The padding and the pings of its latest link probe."""
 
 
 class Progress(Struct):

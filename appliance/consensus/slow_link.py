@@ -1,7 +1,7 @@
 """Transfers leadership when the leader's link is the bottleneck, since any trickle of bytes keeps a leader (H55).
 
 No rate is too low by itself: all links may be as slow, or the follower's own may be the slow one. So the leader lets
-the late followers try their links (link_trial.py). Invariant: it hands over only if a follower has exchanged with a
+the late followers probe their links (link_probe.py). Invariant: it hands over only if a follower has exchanged with a
 majority far more than the leader delivers, and could not do so with the leader at the same time. What the leader's
 own busy loop explains is not held against its link. Loop thread only.
 """
@@ -16,31 +16,31 @@ from msgspec import Struct, field
 
 from appliance.consensus.election import Election
 from appliance.consensus.fitness import TransferLimit
-from appliance.consensus.link_trial import TRIAL_NS
+from appliance.consensus.link_probe import PROBE_NS
 from appliance.consensus.progress import LinkUse
 from appliance.consensus.replica import Replica, Send
 from appliance.limits import KIB, MIB, SNAPSHOT_CHUNK_BYTES
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
 
-PERIOD_NS_MIN: Final = 2 * TRIAL_NS
-PERIOD_NS_MAX: Final = 16 * TRIAL_NS
-"""The time over which a link is judged. It doubles while the link stays slow, since trials add to its load."""
+PERIOD_NS_MIN: Final = 2 * PROBE_NS
+PERIOD_NS_MAX: Final = 16 * PROBE_NS
+"""The time over which a link is judged. It doubles while the link stays slow, since probes add to its load."""
 
 GAIN: Final = 2
-"""The goal of a trial, as a multiple of the leader's rate. Probe and echo take turns, so links need twice that."""
+"""The goal of a probe, as a multiple of the leader's rate. Ping and echo take turns, so links need twice that."""
 
 GOAL_BYTES_MIN: Final = 256 * KIB
 """More than a slow link passes in a burst."""
 
 GOAL_BYTES_MAX: Final = 8 * MIB
-"""The largest trial. A leader that delivers more than its 2 MiB/s is limited by CPU and disks, like any other."""
+"""The largest probe. A leader that delivers more than its 2 MiB/s is limited by CPU and disks, like any other."""
 
 LOOP_WAITS_PER_ECHO: Final = 16
 """The waits for the leader's loop that may make an echo late. It queues behind forwarded writes."""
 
-LOOP_WAITS_PER_PROBE: Final = 4
-"""The same for a probe, which the leader reads, handles and sends back."""
+LOOP_WAITS_PER_PING: Final = 4
+"""The same for a ping, which the leader reads, handles and sends back."""
 
 
 class _Round(Struct, frozen=True):
@@ -54,7 +54,7 @@ class _Passed(Struct, frozen=True):
     member: MemberId
     quick_members: tuple[int, ...]
     ends_ns: int
-    """When its trial of the leader's link is over too."""
+    """When its probe of the leader's link is over too."""
 
 
 class _Period(Struct):
@@ -62,7 +62,7 @@ class _Period(Struct):
     began_ns: int = 0
     length_ns: int = 0
     goal_bytes: int = 0
-    """The goal of the trial with which it began. 0: there was none."""
+    """The goal of the probe with which it began. 0: there was none."""
 
     passed: _Passed | None = None
     successors: list[MemberId] = field(default_factory=list)
@@ -84,7 +84,7 @@ class SlowLink:
 
         self._period = _Period()
         self._sampled_ns = 0
-        self._trial_count = 0
+        self._probe_count = 0
         self._limit = TransferLimit()
 
     def sample(self, round_number: int) -> None:
@@ -122,16 +122,16 @@ class SlowLink:
             rounds.popleft()
         return rounds[0].number
 
-    def on_probe(self, member: MemberId, probe: peer_pb2.LinkProbe) -> None:
-        if probe.trial == self._trial_count:
+    def on_ping(self, member: MemberId, ping: peer_pb2.LinkProbe) -> None:
+        if ping.trial == self._probe_count:
             link = self._replica.followers[member].link
-            link.probed_bytes += len(probe.padding)
-            link.probe_count += 1
+            link.pinged_bytes += len(ping.padding)
+            link.ping_count += 1
 
-    def on_trial_passed(self, member: MemberId, report: peer_pb2.LinkTrialPassed) -> None:
-        if report.number == self._trial_count and self._period.passed is None:
+    def on_probe_passed(self, member: MemberId, report: peer_pb2.LinkTrialPassed) -> None:
+        if report.number == self._probe_count and self._period.passed is None:
             self._period.passed = _Passed(
-                member, tuple(report.quick_members), self._replica.now_ns() + TRIAL_NS
+                member, tuple(report.quick_members), self._replica.now_ns() + PROBE_NS
             )
 
     def _begin_period(self, length_ns: int) -> None:
@@ -143,7 +143,7 @@ class SlowLink:
             progress.link = LinkUse(sent_bytes=progress.window.bytes + chunk_bytes)
 
     def _end_period(self) -> None:
-        """Begin the next period, with a trial if writes have waited for links."""
+        """Begin the next period, with a probe if writes have waited for links."""
         replica = self._replica
         awaited = self._awaited_followers()
         if not awaited:
@@ -153,14 +153,14 @@ class SlowLink:
             progress.link.sent_bytes + progress.link.received_bytes for progress in replica.followers.values()
         )
         late_ns = max(replica.followers[member].link.late_ns for member in awaited)
-        goal_bytes = max(GAIN * delivered_bytes * TRIAL_NS // late_ns, GOAL_BYTES_MIN)
+        goal_bytes = max(GAIN * delivered_bytes * PROBE_NS // late_ns, GOAL_BYTES_MIN)
         self._begin_period(min(2 * self._period.length_ns, PERIOD_NS_MAX))
         if goal_bytes > GOAL_BYTES_MAX or not self._may_transfer():
             return
         self._period.goal_bytes = goal_bytes
-        self._trial_count += 1
+        self._probe_count += 1
         frame = replica.frame(replica.log.term)
-        frame.link_trial.number = self._trial_count
+        frame.link_trial.number = self._probe_count
         frame.link_trial.goal_bytes = goal_bytes
         for member in awaited:
             self._send_bulk(member, frame)
@@ -193,10 +193,10 @@ class SlowLink:
         if passed.member not in replica.others or passed.member not in replica.connected:
             return
         link = replica.followers[passed.member].link
-        if 2 * link.probed_bytes >= period.goal_bytes:
+        if 2 * link.pinged_bytes >= period.goal_bytes:
             return
-        if 2 * link.probe_count * LOOP_WAITS_PER_PROBE * self._loop_wait_ns() >= TRIAL_NS:
-            return  # the probes waited for this node's loop for half of the trial
+        if 2 * link.ping_count * LOOP_WAITS_PER_PING * self._loop_wait_ns() >= PROBE_NS:
+            return  # the pings waited for this node's loop for half of the probe
         # If only the path to that follower is slow, one of its peers has quick links to both. So they go first.
         candidates = [*(member for member in replica.others if member in passed.quick_members), passed.member]
         period.successors = sorted(

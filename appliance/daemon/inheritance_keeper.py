@@ -28,8 +28,8 @@ POLL_EVERY_S: Final = 0.5
 """As often as the lease asks by ARP. A cluster that owns or has yielded its address does not poll."""
 
 OWN_AFTER_NS: Final = 12 * HOUR_NS
-"""The time as the only holder after which a restored cluster is no trial. From then on, a device that the router has
-given the address by mistake must not drive it off."""
+"""The time as the only holder after which a restored cluster is no trial restore. From then on, a device that the
+router has given the address by mistake must not drive it off."""
 
 
 class InheritanceKeeper:
@@ -47,7 +47,7 @@ class InheritanceKeeper:
         core.serving.listeners.append(self._copy_to_identity)
 
     @property
-    def may_be_trial(self) -> bool:
+    def may_be_trial_restore(self) -> bool:
         """Whether the cluster must listen for another holder before it answers to its name."""
         return self._is_provisional and not self._core.me.superseded
 

@@ -503,10 +503,10 @@ async def _serve_node(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
                 is_leading=core.role is Role.LEADER and parts.node.has_quorum()
             ),
             held_address=lambda: core.serving.address if core.serving.is_holder else "",
-            # A clone that has left the address to its original leaves it the name too. So does a trial.
+            # A clone that has left the address to its original leaves it the name too. So does a trial restore.
             has_readings=lambda: (
                 core.state.series_count + core.state.text_series_count > 0
-                and not (core.serving.is_displaced or parts.inheritance.may_be_trial)
+                and not (core.serving.is_displaced or parts.inheritance.may_be_trial_restore)
             ),
         ),
         parts.source.running(),

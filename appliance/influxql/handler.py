@@ -81,8 +81,8 @@ class Queries:
         self._wall_ns = wall_ns
         self._slots = InfluxqlSlots()
         self._memory = MemoryPool(costs.MEMORY_BYTES, "queries", give_back)
-        # A pool of its own, so that a trial takes nothing from the requests that have a slot.
-        self._trial_memory = MemoryPool(costs.MEMORY_BYTES // 2, "queries", give_back)
+        # A pool of its own, so that an admission run takes nothing from the requests that have a slot.
+        self._admission_run_memory = MemoryPool(costs.MEMORY_BYTES // 2, "queries", give_back)
         self._streaming: Budget | None = None
         """The request whose answer is sent while it is computed."""
 
@@ -178,14 +178,14 @@ class Queries:
             parsed = statements or await own.in_thread(lambda: parse_query(query, now_ns, parameters))
             await answer(self._node, is_visible, own, parsed, fields, now_ns, into)
 
-        async def trial() -> None:
-            with Budget(memory=self._trial_memory) as own:
+        async def admission_run() -> None:
+            with Budget(memory=self._admission_run_memory) as own:
                 await compute(own, tried := AnswerBuffer(own))
                 whole = b"".join(tried.take())
             buffer.add(whole)
 
         try:
-            await self._slots.run(partial(compute, budget, buffer), trial)
+            await self._slots.run(partial(compute, budget, buffer), admission_run)
         finally:
             if self._streaming is budget:
                 self._streaming = None

@@ -42,14 +42,14 @@ def test_a_named_socket_stands_for_one_node(home, listeners):
     assert addresses_of(named) == [named]
 
 
-def test_a_program_of_a_stopped_service_does_not_move_to_a_trial(home, listeners):
+def test_a_program_of_a_stopped_service_does_not_move_to_a_dev_cluster(home, listeners):
     (home / "service").touch()
     chosen = default_endpoint()
     (home / "service").unlink()
     assert addresses_of(chosen) == [f"unix:{home}/service"]
 
 
-def test_a_program_of_an_ended_trial_does_not_move_to_the_service(home, listeners):
+def test_a_program_of_an_ended_dev_cluster_does_not_move_to_the_service(home, listeners):
     chosen = default_endpoint()
     for listener in listeners:
         listener.close()

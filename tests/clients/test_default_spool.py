@@ -10,7 +10,7 @@ import pytest
 import raftberry_client as base
 from appliance import errors
 from raftberry_grpc import Client, endpoints
-from raftberry_grpc.spools import marked_as_trial
+from raftberry_grpc.spools import marked_as_dev_cluster
 from tests.clients.fake_node import fake_node
 from tests.process.support.nodes import ROOT, free_address, wait_for
 
@@ -171,19 +171,19 @@ def test_the_port_and_the_socket_of_this_machines_node_share_a_spool(node, monke
     assert stored_after_flush(node, node.address.replace("127.0.0.1", "localhost")) == 1
 
 
-def test_a_trial_and_a_real_node_at_one_address_get_only_their_own_readings(node):
+def test_a_dev_cluster_and_a_real_node_at_one_address_get_only_their_own_readings(node):
     leave_in_outage(node, NOWHERE, node.address)
-    with marked_as_trial([node.address]):
+    with marked_as_dev_cluster([node.address]):
         assert stored_after_flush(node) == 0
         leave_in_outage(node, time_ns=T + 1)
     stored_after_flush(node)
     assert list(node.series["pump", "bar"]) == [T]
 
 
-def test_a_running_client_keeps_its_spool_from_a_trial(node):
+def test_a_running_client_keeps_its_spool_from_a_dev_cluster(node):
     leave_in_outage(node, NOWHERE)
     with Client([node.address, NOWHERE]) as client:
-        with marked_as_trial([node.address]):
+        with marked_as_dev_cluster([node.address]):
             client.write("pump", {"bar": 1}, T + 1)
             assert "trial" in str(wait_for("the refusal", lambda: client._outbox.delivery.failure))
             assert node.series == {}
@@ -191,10 +191,10 @@ def test_a_running_client_keeps_its_spool_from_a_trial(node):
     assert len(node.series["pump", "bar"]) == 2
 
 
-def test_a_client_without_a_backlog_joins_a_trial_and_stays_with_it(node, monkeypatch):
+def test_a_client_without_a_backlog_joins_a_dev_cluster_and_stays_with_it(node, monkeypatch):
     monkeypatch.setattr(base, "SPOOL_AFTER_S", LONG_S)
     with Client(node.address, flush_interval_s=0) as client:
-        with marked_as_trial([node.address]):
+        with marked_as_dev_cluster([node.address]):
             client.write("pump", {"bar": 1}, T)
             assert client.flush(LONG_S)
         client.write("pump", {"bar": 1}, T + 1)

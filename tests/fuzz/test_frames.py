@@ -162,8 +162,8 @@ def test_entries_out_of_order_are_refused() -> None:
 
 
 @pytest.mark.parametrize(("beyond", "dropped"), [(-1, {}), (0, {}), (1, {"impossible_number": 1})])
-def test_a_trial_of_links_that_no_leader_asks_for_is_not_begun(beyond: int, dropped: dict[str, int]) -> None:
+def test_a_link_probe_that_no_leader_asks_for_is_not_begun(beyond: int, dropped: dict[str, int]) -> None:
     with cluster() as three:
         leader = three.elect()
-        trial = peer_pb2.LinkTrial(number=1, goal_bytes=GOAL_BYTES_MAX + beyond)
-        assert sent(three, leader, three.followers[0], link_trial=trial) == dropped
+        probe = peer_pb2.LinkTrial(number=1, goal_bytes=GOAL_BYTES_MAX + beyond)
+        assert sent(three, leader, three.followers[0], link_trial=probe) == dropped

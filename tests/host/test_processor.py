@@ -19,17 +19,17 @@ def dies(_library):
 
 
 def raises(error):
-    def trial(_library):
+    def self_test(_library):
         raise error
 
-    return trial
+    return self_test
 
 
 @pytest.fixture
 def machine(monkeypatch):
-    def become(*, trial, **missing):
+    def become(*, self_test, **missing):
         monkeypatch.setattr(libraries, "missing_instructions", lambda library: missing.get(library, []))
-        monkeypatch.setattr(libraries, "_use", trial)
+        monkeypatch.setattr(libraries, "_use", self_test)
 
     libraries.find_refusal.cache_clear()
     yield become
@@ -37,7 +37,7 @@ def machine(monkeypatch):
 
 
 def test_a_library_that_dies_is_refused_with_the_instructions_and_a_remedy(machine):
-    machine(trial=dies, pcodec=["AVX2", "BMI2"])
+    machine(self_test=dies, pcodec=["AVX2", "BMI2"])
     with pytest.raises(ConfigurationError, match=r"lacks AVX2, BMI2, .* pcodec .*Processors"):
         ImportGuard().find_spec("pcodec")
     assert ImportGuard().find_spec("numpy") is None
@@ -45,9 +45,11 @@ def test_a_library_that_dies_is_refused_with_the_instructions_and_a_remedy(machi
     assert (finding.harm, "AVX2" in finding.found) == (Harm.STOPS, True)
 
 
-@pytest.mark.parametrize("trial", [dies, raises(RuntimeError("NumPy was built with baseline optimizations"))])
-def test_no_new_build_is_advised_where_numpy_cannot_run(machine, trial):
-    machine(trial=trial, numpy=["SSE4.2"], pcodec=["AVX2"])
+@pytest.mark.parametrize(
+    "self_test", [dies, raises(RuntimeError("NumPy was built with baseline optimizations"))]
+)
+def test_no_new_build_is_advised_where_numpy_cannot_run(machine, self_test):
+    machine(self_test=self_test, numpy=["SSE4.2"], pcodec=["AVX2"])
     found, advice = libraries.find_refusal("pcodec")
     assert "SSE4.2" in found
     assert "CPU type `host`" in advice
@@ -71,7 +73,7 @@ def test_the_advice_rebuilds_the_installation_that_was_refused(
     (tmp_path / marker).touch()
     monkeypatch.setattr(sys, "prefix", str(tmp_path / "env"))
     monkeypatch.setattr(sys, "executable", str(tmp_path / "my python"))
-    machine(trial=dies, pcodec=["AVX2"])
+    machine(self_test=dies, pcodec=["AVX2"])
     _, advice = libraries.find_refusal("pcodec")
     assert command.format(tmp_path) in advice
     assert "script/setup" not in advice
@@ -81,14 +83,14 @@ def test_a_clone_is_advised_its_own_setup(machine, monkeypatch, tmp_path):
     (tmp_path / "script").mkdir()
     (tmp_path / "script/setup").touch()
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
-    machine(trial=dies, pcodec=["AVX2"])
+    machine(self_test=dies, pcodec=["AVX2"])
     _, advice = libraries.find_refusal("pcodec")
     assert f"`{tmp_path}/script/setup`" in advice
     assert "sudo" not in advice
 
 
 @pytest.mark.parametrize(
-    "trial",
+    "self_test",
     [
         libraries._use,
         raises(MemoryError()),
@@ -96,18 +98,18 @@ def test_a_clone_is_advised_its_own_setup(machine, monkeypatch, tmp_path):
         lambda _: signal.raise_signal(signal.SIGKILL),
     ],
 )
-def test_a_library_is_accepted_unless_its_trial_meets_an_unknown_instruction(machine, trial):
-    machine(trial=trial, pcodec=["AVX2"])
+def test_a_library_is_accepted_unless_its_self_test_meets_an_unknown_instruction(machine, self_test):
+    machine(self_test=self_test, pcodec=["AVX2"])
     assert check_processor().harm is Harm.NONE
 
 
-def test_a_processor_with_all_instructions_gets_no_trial(machine):
-    machine(trial=dies)
+def test_a_processor_with_all_instructions_gets_no_self_test(machine):
+    machine(self_test=dies)
     assert libraries.find_refusal("pcodec") is None
 
 
 @pytest.mark.slow
-def test_a_command_whose_libraries_pass_their_trial_runs_once():
+def test_a_command_whose_libraries_pass_their_self_test_runs_once():
     hidden = {"GLIBC_TUNABLES": "glibc.cpu.hwcaps=-AVX2,-POPCNT"}
     command = [sys.executable, "-m", "appliance", "write", "--help"]
     assert subprocess.check_output(command, env=os.environ | hidden).count(b"Usage:") == 1

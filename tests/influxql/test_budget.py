@@ -245,7 +245,7 @@ async def test_a_refreshed_panel_takes_one_job_and_sees_changed_series(server) -
 
 
 async def test_a_small_query_has_its_usual_answer_while_all_slots_are_taken(server, monkeypatch) -> None:
-    monkeypatch.setattr("appliance.influxql.engine.slots.TRIAL_S", 60)
+    monkeypatch.setattr("appliance.influxql.engine.slots.ADMISSION_RUN_S", 60)
     usual = await server.rows("SELECT count(value) FROM level")
     for _ in range(QUERIES_AT_ONCE):
         await server.queries._slots._free.acquire()

@@ -17,7 +17,7 @@ import pysyncobj.syncobj as syncobj
 
 from appliance import limits
 from appliance.alarms import keeper, node_problems, notification_queue, notifications
-from appliance.consensus import confirmations, deferral, flow, link_trial, log, snapshot_chunks
+from appliance.consensus import confirmations, deferral, flow, link_probe, log, snapshot_chunks
 from appliance.mqtt.broker.commits import spooling
 from appliance.replication.clocks.exchange import ClockExchange
 from appliance.replication.membership import catch_up
@@ -54,7 +54,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (CAPTURED_PER_STEP,))),
     (small_writes, "MERGED_READINGS_MIN", (2, small_writes.MERGED_READINGS_MIN)),
     # A probe and an echo must fit into a simulated lane together.
-    (link_trial, "PROBE_BYTES_MAX", (28_000,)),
+    (link_probe, "PING_BYTES_MAX", (28_000,)),
 )
 _SHORT: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (log_sizes, "BUCKET_BYTES", (1,)),

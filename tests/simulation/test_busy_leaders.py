@@ -72,11 +72,11 @@ def test_a_busy_leader_stays_if_no_successor_would_be_quicker_and_says_so_if_use
         assert not problem(s)
 
 
-def test_echoes_that_wait_for_the_leaders_loop_cause_no_trial() -> None:
+def test_echoes_that_wait_for_the_leaders_loop_cause_no_probe() -> None:
     with led_stage() as s:
         make_busy(s.nodes[:1], 100, OVERLOADED)
         write_through_all(s, 20)
-        assert process_of(s.nodes[0]).core.engine._slow_link._trial_count == 0
+        assert process_of(s.nodes[0]).core.engine._slow_link._probe_count == 0
 
 
 def test_probes_that_wait_for_the_leaders_loop_cause_no_transfer() -> None:
@@ -86,7 +86,7 @@ def test_probes_that_wait_for_the_leaders_loop_cause_no_transfer() -> None:
         s.patch.setattr(SlowLink, "_advance_rounds", lambda _, leaving: leaving.number + 1)
         make_busy(s.nodes[:1], 100, OVERLOADED)
         write_through_all(s, 20)
-        assert process_of(s.nodes[0]).core.engine._slow_link._trial_count > 0
+        assert process_of(s.nodes[0]).core.engine._slow_link._probe_count > 0
         assert not reasons
 
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from appliance.consensus.fitness import TRANSFERS_PER_HOUR_MAX
-from appliance.consensus.link_trial import LinkTrial
+from appliance.consensus.link_probe import LinkProber
 from appliance.consensus.slow_link import SlowLink
 from appliance.model import MemberId
 from appliance.node.status.waiting_writes import waiting_problem
@@ -44,13 +44,13 @@ def test_a_weak_leader_is_replaced(weakness: Weakness) -> None:
     assert elections_while_weakened(weakness, "leader") == 1
 
 
-def test_a_leader_whose_link_fails_after_a_trial_in_vain_is_replaced_when_the_next_is_due() -> None:
+def test_a_leader_whose_link_fails_after_a_probe_in_vain_is_replaced_when_the_next_is_due() -> None:
     with calm_world(is_tiny=False) as world:
         stop_clients(world)
         run_weakened(world, world.machines, world.machines, Weakness.SLOW_SENDING, random.Random(1))
         world.run_for(5 * SECOND_NS)
         run_weakened(world, world.machines, [leader_of(world)], Weakness.SLOW_SENDING, random.Random(1))
-        assert world.counts["weakened_leader_replaced"] == world.counts["weakened_in_trial_back_off"] == 1
+        assert world.counts["weakened_leader_replaced"] == world.counts["weakened_in_probe_back_off"] == 1
         finish(world)
 
 
@@ -164,7 +164,7 @@ def test_a_leader_gives_way_within_one_large_entry_if_other_links_are_far_quicke
         assert election_count(s) == count
 
 
-def test_a_leader_with_a_slow_link_hands_over_after_a_trial() -> None:
+def test_a_leader_with_a_slow_link_hands_over_after_a_probe() -> None:
     with led_stage() as s:
         s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
         append_large(s, 200_000)
@@ -172,40 +172,40 @@ def test_a_leader_with_a_slow_link_hands_over_after_a_trial() -> None:
         assert election_count(s) == 1
 
 
-def test_a_leader_stays_if_its_link_is_quick_again_at_the_trial() -> None:
+def test_a_leader_stays_if_its_link_is_quick_again_at_the_probe() -> None:
     with led_stage() as s:
         s.links.uplinks.sending_rates[s.nodes[0].station] = 200_000
         append_large(s, 200_000)
-        s.until(lambda: process_of(s.nodes[0]).core.engine._slow_link._trial_count > 0, "tried")
+        s.until(lambda: process_of(s.nodes[0]).core.engine._slow_link._probe_count > 0, "probed")
         s.links.uplinks.lift_limits()
         s.wait(8_000)
         assert election_count(s) == 0
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_a_trial_of_equally_slow_links_takes_less_than_a_second_of_each(size: int) -> None:
+def test_a_probe_of_equally_slow_links_takes_less_than_a_second_of_each(size: int) -> None:
     with led_stage(size=size) as s:
-        sent_bytes: Counter[LinkTrial] = Counter()
-        send = LinkTrial._send
+        sent_bytes: Counter[LinkProber] = Counter()
+        send = LinkProber._send
 
-        def count(trial: LinkTrial, member: MemberId, number: int, padding: int, *, is_echo: bool) -> None:
-            sent_bytes[trial] += padding
-            send(trial, member, number, padding, is_echo=is_echo)
+        def count(prober: LinkProber, member: MemberId, number: int, padding: int, *, is_echo: bool) -> None:
+            sent_bytes[prober] += padding
+            send(prober, member, number, padding, is_echo=is_echo)
 
-        s.patch.setattr(LinkTrial, "_send", count)
+        s.patch.setattr(LinkProber, "_send", count)
         s.links.uplinks.bits_per_second = 200_000
         append_large(s, 200_000)
         s.wait(9_000)
-        assert process_of(s.nodes[0]).core.engine._slow_link._trial_count == 1
+        assert process_of(s.nodes[0]).core.engine._slow_link._probe_count == 1
         assert 0 < max(sent_bytes.values()) < 200_000 // 8
 
 
-def test_a_trial_outlasts_a_lost_packet_between_the_followers() -> None:
+def test_a_probe_outlasts_a_lost_packet_between_the_followers() -> None:
     with led_stage() as s:
         leader, first, second = s.nodes
         s.links.uplinks.sending_rates[leader.station] = 200_000
         append_large(s, 200_000)
-        s.until(lambda: process_of(leader).core.engine._slow_link._trial_count > 0, "tried")
+        s.until(lambda: process_of(leader).core.engine._slow_link._probe_count > 0, "probed")
         s.hold(first, second)
         s.wait(400)
         s.release(first, second)

@@ -45,7 +45,7 @@ SLOW_APPLY_NS = 700 * MILLISECOND_NS
 
 PROMPT_NS = SLOW_JOURNAL_NS - 100 * MILLISECOND_NS
 HEALED_WITHIN_NS = 20 * SECOND_NS
-"""The longest time without a prompt write at a node of a healthy majority, plus any back-off of the link trials."""
+"""The longest time without a prompt write at a node of a healthy majority, plus any back-off of the link probes."""
 
 TOLD_WITHIN_NS = 12 * SECOND_NS
 DURATION_NS = 35 * SECOND_NS
@@ -163,8 +163,8 @@ def run_weakened(
         world.clients.append(sensors[-1])
     for machine in weak:
         _weaken(world, machine, weakness)
-    back_off_ns = _trial_back_off_ns(world, weak, weakness)
-    world.counts["weakened_in_trial_back_off"] += bool(back_off_ns)
+    back_off_ns = _probe_back_off_ns(world, weak, weakness)
+    world.counts["weakened_in_probe_back_off"] += bool(back_off_ns)
     within_ns = HEALED_WITHIN_NS + back_off_ns
     alarms = _AlarmWatch(world, sensors, within_ns) if world.alarms is not None and has_majority else None
     term_count = len(world.raft.leaders)
@@ -197,8 +197,8 @@ def run_weakened(
         _process_of(machine).set_apply_time(0)
 
 
-def _trial_back_off_ns(world: World, weak: Sequence[Machine], weakness: Weakness) -> int:
-    """Return for how long a leader with a weak link begins no trial, because those of an earlier fault were in vain."""
+def _probe_back_off_ns(world: World, weak: Sequence[Machine], weakness: Weakness) -> int:
+    """Return for how long a leader with a weak link begins no probe, because those of an earlier fault were in vain."""
     leader = world.leader()
     if weakness not in (Weakness.SLOW_SENDING, Weakness.SLOW_RECEIVING) or leader not in weak:
         return 0

@@ -31,7 +31,7 @@ from appliance.util.shell import shell_word
 from raftberry.v1 import login_pb2
 from raftberry_grpc.connection import Connection
 from raftberry_grpc.endpoints import DEFAULT_ENDPOINT, UNIX_PREFIX, dev_socket_linked
-from raftberry_grpc.spools import marked_as_trial
+from raftberry_grpc.spools import marked_as_dev_cluster
 
 DEFAULT_DATA = "~/.local/state/raftberry/dev"
 
@@ -75,7 +75,7 @@ def dev(nodes: int, data: Path, base_port: int) -> None:
     data.mkdir(parents=True, exist_ok=True, mode=0o700)
     with ExitStack() as stack:
         for plan in plans:
-            stack.enter_context(marked_as_trial([plan.client_address, plan.web_address]))
+            stack.enter_context(marked_as_dev_cluster([plan.client_address, plan.web_address]))
         if plans[0].client_address == DEFAULT_ENDPOINT:
             try:
                 stack.enter_context(dev_socket_linked(plans[0].data / SOCKET_NAME))

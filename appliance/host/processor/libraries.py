@@ -1,7 +1,7 @@
 """Finds out whether the installed numpy and pcodec run on this processor.
 
-Invariant: a library is refused only after it has died in a trial, in a process of its own. So every build that works
-here is accepted. A processor that has all the instructions gets no trial.
+Invariant: a library is refused only after it has died in a self-test, in a process of its own. So every build that
+works here is accepted. A processor that has all the instructions gets no self-test.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def find_refusal(library: str) -> tuple[str, str] | None:
     if library == "pcodec" and (refusal := find_refusal("numpy")):
         return refusal
     missing = missing_instructions(library)
-    if not missing or not _dies_in_trial(library):
+    if not missing or not _dies_in_self_test(library):
         return None
     return f"this processor lacks {', '.join(missing)}, which the installed {library} needs", _remedy(library)
 
@@ -63,13 +63,13 @@ def missing_instructions(library: str) -> Sequence[str]:
     ]
 
 
-def _dies_in_trial(library: str) -> bool:
+def _dies_in_self_test(library: str) -> bool:
     """Use the library in a forked child. Unlike a new program, that stays inside an emulator, and is quick."""
     try:
         child = os.fork()
         if not child:
             try:
-                _run_trial(library)
+                _run_self_test(library)
             finally:
                 os._exit(0)
         _, status = os.waitpid(child, 0)
@@ -78,7 +78,7 @@ def _dies_in_trial(library: str) -> bool:
     return os.waitstatus_to_exitcode(status) == -signal.SIGILL
 
 
-def _run_trial(library: str) -> None:
+def _run_self_test(library: str) -> None:
     sys.meta_path[:] = [finder for finder in sys.meta_path if not isinstance(finder, ImportGuard)]
     # The expected death leaves no message and no core dump. The unit forbids setrlimit, and has no dumps anyway.
     faulthandler.disable()

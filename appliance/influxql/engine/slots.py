@@ -1,6 +1,7 @@
 """Admits InfluxQL requests: a few at once, and a small one also while long ones hold all slots.
 
-Nothing tells the cost of a request before it runs. So a request that is stuck behind long ones gets a short *trial*.
+Nothing tells the cost of a request before it runs. So one that is stuck behind long ones gets an *admission run*,
+a short attempt without a slot.
 If that is not enough, its work is discarded, and it waits for a slot like any other. Loop thread only.
 """
 
@@ -21,10 +22,10 @@ WAIT_S: Final = 10
 """The longest wait for a slot, and for the body of a request."""
 
 STUCK_S: Final = 0.05
-"""The time without a free slot after which trials begin. A dashboard's burst of short requests causes none."""
+"""The time without a free slot after which admission runs begin. A dashboard's burst of short requests causes none."""
 
-TRIAL_S: Final = 0.2
-"""The length of a trial. A small request may wait for one and then needs its own, within half a second."""
+ADMISSION_RUN_S: Final = 0.2
+"""The length of an admission run. A small request may wait for one and then needs its own, within half a second."""
 
 Work = Callable[[], Awaitable[None]]
 
@@ -38,14 +39,14 @@ class InfluxqlSlots:
         self._untried: list[object] = []
         self._is_trying = False
 
-    async def run(self, work: Work, trial: Work) -> None:
-        """Await `work` in a slot, unless `trial` does the same meanwhile. Raises Overloaded after WAIT_S.
+    async def run(self, work: Work, admission_run: Work) -> None:
+        """Await `work` in a slot, unless `admission_run` does the same meanwhile. Raises Overloaded after WAIT_S.
 
-        A trial that is cancelled or refused must leave no trace.
+        An admission run that is cancelled or refused must leave no trace.
         """
         if not self._free.locked():
             await self._free.acquire()
-        elif not await self._wait(trial):
+        elif not await self._wait(admission_run):
             return
         self._taken_count += 1
         try:
@@ -53,13 +54,13 @@ class InfluxqlSlots:
         finally:
             self._free.release()
 
-    async def _wait(self, trial: Work) -> bool:
-        """Wait for a slot and return True, or return False if the trial has answered the request."""
-        # A task of its own keeps the place in the queue during the trial.
+    async def _wait(self, admission_run: Work) -> bool:
+        """Wait for a slot and return True, or return False if the admission run has answered the request."""
+        # A task of its own keeps the place in the queue during the admission run.
         acquiring = asyncio.create_task(self._free.acquire())
         try:
             async with asyncio.timeout(WAIT_S):
-                if not (await self._is_trial_due(acquiring) and await self._succeeds(trial)):
+                if not (await self._is_admission_run_due(acquiring) and await self._succeeds(admission_run)):
                     return await asyncio.shield(acquiring)
         except BaseException as error:
             self._leave_queue(acquiring)
@@ -75,10 +76,10 @@ class InfluxqlSlots:
         if not acquiring.cancel() and not acquiring.cancelled():
             self._free.release()
 
-    async def _is_trial_due(self, acquiring: asyncio.Task[bool]) -> bool:
-        """Wait until the request has a slot (False), or may have its trial (True).
+    async def _is_admission_run_due(self, acquiring: asyncio.Task[bool]) -> bool:
+        """Wait until the request has a slot (False), or may have its admission run (True).
 
-        The newest request is tried first, so that it does not wait for the trials of a burst of long ones.
+        The newest request is tried first, so that it does not wait for the runs of a burst of long ones.
         """
         self._untried.append(acquiring)
         try:
@@ -93,12 +94,12 @@ class InfluxqlSlots:
         finally:
             self._untried.remove(acquiring)
 
-    async def _succeeds(self, trial: Work) -> bool:
+    async def _succeeds(self, admission_run: Work) -> bool:
         self._is_trying = True
         try:
             with suppress(TimeoutError, Overloaded, OverBudget):
-                async with asyncio.timeout(TRIAL_S):
-                    await trial()
+                async with asyncio.timeout(ADMISSION_RUN_S):
+                    await admission_run()
                 return True
             return False
         finally:

@@ -5,14 +5,14 @@ FREQUENT_NS. It is also frequent if only its address was, unless that address ha
 Memory is bounded. Sans-IO; loop thread only.
 
 A script that opens a connection for each sensor looks like several senders, but sends nothing while it waits for an
-answer. So a busy address gets a *trial* now and then, in which its writes may wait. If another write arrives late in
+answer. So a busy address gets a probe now and then, in which its writes may wait. If another write arrives late in
 that wait, the address has several senders. They may all be such scripts, so the waits end if they lower its rate.
 
 Neither simple rule would do. In the model of this module's tests, with sensors that write every 10 s:
 
     rule for a busy address    commits/s for 200 and for 1,000     writes/s of a script that changes
                                sensors behind one router           connection and series each time
-    trials                     3.8 and 4.3                         39
+    probes                     3.8 and 4.3                         39
     always one sender          18 and 67                           40
     always several senders     3.8 and 4.3                         4
 """
@@ -30,9 +30,9 @@ from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 FREQUENT_NS: Final = 1_250 * MILLISECOND_NS
 """The pause after an answer below which a sender is frequent. It includes a script that sleeps for a second."""
 
-FIRST_TRIAL_NS: Final = 2 * SECOND_NS
-TRIAL_PAUSE_NS_MAX: Final = 17 * SECOND_NS
-"""The time for which an address is busy before its first trial. The pauses between trials double up to the limit,
+FIRST_PROBE_NS: Final = 2 * SECOND_NS
+PROBE_PAUSE_NS_MAX: Final = 17 * SECOND_NS
+"""The time for which an address is busy before its first probe. The pauses between probes double up to the limit,
 which is no multiple of a sensor's usual period."""
 
 NEXT_WRITE_NS_MAX: Final = 45 * MILLISECOND_NS
@@ -66,32 +66,32 @@ def subject_of(operation: Submission) -> Hashable:
 
 
 class _Address(Struct):
-    """The recent writes from one host with one token, and the state of its trial."""
+    """The recent writes from one host with one token, and the state of its probe."""
 
     answered_ns: int
     busy_since_ns: int = 0
-    trial_ns: int = 0
+    probe_ns: int = 0
     batches_until_ns: int = 0
-    """The time until which its writes may wait: in a trial, or because it has several senders. Otherwise 0."""
+    """The time until which its writes may wait: in a probe, or because it has several senders. Otherwise 0."""
 
     waits_since_ns: int = 0
     """The arrival of its first relaxed write after an entry."""
 
     counted_since_ns: int = 0
     write_count: int = 0
-    """Its writes since the last trial began, or since its waits ended."""
+    """Its writes since the last probe began, or since its waits ended."""
 
     writes_per_ns: float = 0.0
-    """Its rate before the last trial."""
+    """Its rate before the last probe."""
 
     def count_from(self, now_ns: int) -> None:
         self.counted_since_ns = now_ns
         self.write_count = 0
 
     def end_batching(self, now_ns: int) -> None:
-        """Stop delaying this address's writes, and schedule its next trial with exponential backoff."""
+        """Stop delaying this address's writes, and schedule its next probe with exponential backoff."""
         self.batches_until_ns = 0
-        self.trial_ns = now_ns + min(max(now_ns - self.busy_since_ns, FIRST_TRIAL_NS), TRIAL_PAUSE_NS_MAX)
+        self.probe_ns = now_ns + min(max(now_ns - self.busy_since_ns, FIRST_PROBE_NS), PROBE_PAUSE_NS_MAX)
         self.count_from(now_ns)
 
     def is_slowed(self, now_ns: int) -> bool:
@@ -135,10 +135,10 @@ class SenderRates:
         return is_frequent
 
     def _is_one_busy_sender(self, address: _Address, now_ns: int, entry_ns: int) -> bool:
-        """Count a write, advance the address's trial, and return whether it is treated as one frequent sender."""
+        """Count a write, advance the address's probe, and return whether it is treated as one frequent sender."""
         if now_ns - address.answered_ns >= FREQUENT_NS:
             address.busy_since_ns = now_ns
-            address.trial_ns = now_ns + FIRST_TRIAL_NS
+            address.probe_ns = now_ns + FIRST_PROBE_NS
             address.count_from(now_ns)
             return False
         address.write_count += 1
@@ -150,7 +150,7 @@ class SenderRates:
             address.batches_until_ns = now_ns + BATCHING_NS
         elif 0 < address.batches_until_ns <= now_ns:
             address.end_batching(now_ns)
-        elif not address.batches_until_ns and now_ns >= address.trial_ns:
+        elif not address.batches_until_ns and now_ns >= address.probe_ns:
             address.writes_per_ns = address.write_count / (now_ns - address.counted_since_ns)
             address.count_from(now_ns)
             address.batches_until_ns = now_ns + self._wait_ns

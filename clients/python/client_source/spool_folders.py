@@ -58,18 +58,18 @@ class DefaultFolder(SpoolFolder):
     """The directory of a program that names no spool. The program may write to several clusters.
 
     A file is for a client with one of its addresses, since a restore changes the token, or with its token, since an
-    owner changes addresses. A trial has the addresses of a real node on its machine, so its files lie apart.
+    owner changes addresses. A dev cluster has the addresses of a real node here, so its files lie apart.
     """
 
-    def __init__(self, addresses: Sequence[str], token: str, finds_trial: Callable[[], bool]) -> None:
+    def __init__(self, addresses: Sequence[str], token: str, finds_dev_cluster: Callable[[], bool]) -> None:
         self._addresses = addresses
         self._token = token
-        self._finds_trial = finds_trial
-        self._is_trial = finds_trial()
+        self._finds_dev_cluster = finds_dev_cluster
+        self._is_dev_cluster = finds_dev_cluster()
         self._hashes = sorted(set(map(_short_hash, addresses)))
         program = f"{os.path.basename(_PROGRAM)[:40]}-{_short_hash(_PROGRAM)}"
-        trial = "trial" if self._is_trial else ""
-        super().__init__(os.path.join(_state_directory(), "raftberry-spool", trial, program), token)
+        subfolder = "trial" if self._is_dev_cluster else ""  # the stored name of a dev cluster's folder
+        super().__init__(os.path.join(_state_directory(), "raftberry-spool", subfolder, program), token)
 
     def new_file(self) -> str:
         return self._file_named(f"spool-{'.'.join(self._hashes[:_ADDRESSES_MAX])}")
@@ -83,16 +83,16 @@ class DefaultFolder(SpoolFolder):
 
     def for_present_cluster(self, *, has_readings: bool) -> DefaultFolder:
         """Return the folder for the cluster that has the addresses now. Raise Unreachable if it must get no reading."""
-        if self._finds_trial() == self._is_trial:
+        if self._finds_dev_cluster() == self._is_dev_cluster:
             return self
-        if self._is_trial:
+        if self._is_dev_cluster:
             raise Unreachable("the trial cluster has ended, and its readings go to no other node")
         if has_readings:
             raise Unreachable(
                 "a trial cluster has taken the node's address, and the spool is kept for the real node. "
                 "To write to the trial, start this program again"
             )
-        return DefaultFolder(self._addresses, self._token, self._finds_trial)
+        return DefaultFolder(self._addresses, self._token, self._finds_dev_cluster)
 
 
 def _hashes_in(path: str) -> list[str]:
@@ -140,16 +140,16 @@ def _is_loopback(host: str) -> bool:
     return host.lower() in ("localhost", "127.0.0.1", "::1")
 
 
-def trial_mark(port: int) -> str:
+def dev_cluster_mark(port: int) -> str:
     """Return the abstract socket that `raftberry dev` holds for a port. Like the port, it is there for every user."""
     return f"\0raftberry-trial-{port}"
 
 
-def is_trial(host: str, port: int) -> bool:
+def is_dev_cluster(host: str, port: int) -> bool:
     """Return whether a running `raftberry dev` has this address."""
     if sys.platform != "linux" or not _is_loopback(host):
         return False
     # systemd may forbid a service such sockets.
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
-        return probe.connect_ex(trial_mark(port)) == 0
+        return probe.connect_ex(dev_cluster_mark(port)) == 0
     return False

@@ -17,7 +17,7 @@ from client_source.reports import Reports, log
 from client_source.series import Number, checked_text, is_reading, kind_of, series_of
 from client_source.spool import Spool, open_shared
 from client_source.spool_directory import AnySpool, SpoolDirectory
-from client_source.spool_folders import DefaultFolder, is_trial, spool_address
+from client_source.spool_folders import DefaultFolder, is_dev_cluster, spool_address
 
 __all__ = ["Writer"]
 
@@ -126,7 +126,7 @@ class Writer:
             folder = DefaultFolder(
                 [spool_address(*address) for address in addresses],
                 self._token,
-                lambda: any(is_trial(*address) for address in addresses),
+                lambda: any(is_dev_cluster(*address) for address in addresses),
             )
             opened = SpoolDirectory(folder)
         elif spool:

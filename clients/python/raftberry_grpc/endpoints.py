@@ -39,7 +39,8 @@ class DefaultEndpoint(str):
     """The endpoint of the node on this machine, as it was when it was chosen.
 
     Without a socket, each new connection chooses again: at a boot, a program may start before its node. A socket stays
-    chosen, so that the sensor of a stopped service does not write into a trial. That of `dev` stands for all its nodes.
+    chosen, so that the sensor of a stopped service does not write into a dev cluster. That of `dev` stands for all
+    its nodes.
     """
 
     __slots__ = ()

@@ -15,7 +15,9 @@ from raftberry_grpc import endpoints
 
 def open_default_spool(nodes: Sequence[str], token: str, bytes_max: int) -> AnySpool:
     addresses = [_spool_address(node) for node in nodes]
-    return SpoolDirectory(DefaultFolder(addresses, token, lambda: any(map(_is_trial, nodes))), bytes_max)
+    return SpoolDirectory(
+        DefaultFolder(addresses, token, lambda: any(map(_is_dev_cluster, nodes))), bytes_max
+    )
 
 
 def _spool_address(endpoint: str) -> str:
@@ -27,21 +29,21 @@ def _spool_address(endpoint: str) -> str:
     return base.spool_address(*endpoints.host_and_port(endpoint))
 
 
-def _is_trial(endpoint: str) -> bool:
+def _is_dev_cluster(endpoint: str) -> bool:
     """Return whether an endpoint that may also lead to a real node leads to `raftberry dev` now."""
     chosen = endpoints.chosen_now(endpoint)
     if chosen.startswith(endpoints.UNIX_PREFIX):
         return chosen == endpoints.dev_endpoint()
-    return base.is_trial(*endpoints.host_and_port(chosen))
+    return base.is_dev_cluster(*endpoints.host_and_port(chosen))
 
 
 @contextmanager
-def marked_as_trial(addresses: Iterable[str]) -> Iterator[None]:
-    """Tell the clients on this machine that these ports are a trial's, so that they send it no spool of a real node."""
+def marked_as_dev_cluster(addresses: Iterable[str]) -> Iterator[None]:
+    """Tell local clients that these ports are a dev cluster's, so that they send it no spool of a real node."""
     with ExitStack() as stack:
         for address in addresses:
             mark = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
-            mark.bind(base.trial_mark(endpoints.host_and_port(address)[1]))
+            mark.bind(base.dev_cluster_mark(endpoints.host_and_port(address)[1]))
         yield
 
 

@@ -15,7 +15,7 @@ from appliance.node.budget import OverBudget
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slots, "STUCK_S", 0.001)
-    monkeypatch.setattr(slots, "TRIAL_S", 0.01)
+    monkeypatch.setattr(slots, "ADMISSION_RUN_S", 0.01)
     monkeypatch.setattr(slots, "WAIT_S", 60)
 
 
@@ -34,27 +34,27 @@ async def are_all_free(made: InfluxqlSlots) -> bool:
     return True
 
 
-async def test_a_small_request_is_answered_by_its_trial_beside_many_long_ones() -> None:
+async def test_a_small_request_is_answered_by_its_admission_run_beside_many_long_ones() -> None:
     made, done = InfluxqlSlots(), []
     may_end, long = await held(made, 10)
 
-    async def trial() -> None:
-        done.append("trial")
+    async def admission_run() -> None:
+        done.append("admission_run")
 
-    await made.run(pytest.fail, trial)
-    assert (done, long.done()) == (["trial"], False)
+    await made.run(pytest.fail, admission_run)
+    assert (done, long.done()) == (["admission_run"], False)
     may_end.set()
     await long
     assert await are_all_free(made)
 
 
 @pytest.mark.parametrize("error", [None, Overloaded("full"), OverBudget("large")])
-async def test_a_request_whose_trial_is_too_long_or_too_large_gets_a_slot_later(error) -> None:
+async def test_a_request_whose_admission_run_is_too_long_or_too_large_gets_a_slot_later(error) -> None:
     made, done = InfluxqlSlots(), []
     may_end, long = await held(made, QUERIES_AT_ONCE)
 
-    async def trial() -> None:
-        done.append("trial")
+    async def admission_run() -> None:
+        done.append("admission_run")
         may_end.set()
         if error:
             raise error
@@ -63,8 +63,8 @@ async def test_a_request_whose_trial_is_too_long_or_too_large_gets_a_slot_later(
     async def work() -> None:
         done.append("work")
 
-    await asyncio.gather(made.run(work, trial), long)
-    assert done == ["trial", "work"]
+    await asyncio.gather(made.run(work, admission_run), long)
+    assert done == ["admission_run", "work"]
     assert await are_all_free(made)
 
 
