@@ -12,6 +12,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
+from msgspec import Struct
+
 from appliance.util.batched import batched
 from benchmarks.harness import machine
 from benchmarks.harness.addresses import TIMEOUT_S, Address
@@ -28,7 +30,6 @@ from tests.process.support.nodes import CHANNEL_OPTIONS, plain_channel, raftberr
 ROWS: Final = 1_000
 KEYS: Final = 10_000
 PUTS_IN_FLIGHT: Final = 250
-MESSAGES: Final = 500
 
 
 def measure_import(figures: Figures, version: Raftberry, folder: Path, *, sensor: str, title: str) -> None:
@@ -114,30 +115,47 @@ def _plug(random: Random) -> dict[str, object]:
     }
 
 
-PAYLOADS: Final[dict[str, Callable[[Random], dict[str, object]]]] = {
-    "5 values": _flat,
-    "41 nested values": _nested,
-    "41 nested values, a time and a unit as texts": _dated,
-    "the values of a Zigbee2MQTT plug": _plug,
+def _gateway(random: Random) -> dict[str, object]:
+    """Return a message of Kepware's IoT Gateway, at its default limit of events."""
+    now_ms = time.time_ns() // 1_000_000
+    events = [
+        {"id": f"Channel1.Device1.Tag{tag}", "v": round(random.uniform(0, 99), 2), "q": True, "t": now_ms}
+        for tag in range(1_000)
+    ]
+    return {"timestamp": now_ms, "values": events}
+
+
+class Sender(Struct, frozen=True):
+    topic: str
+    payload: Callable[[Random], dict[str, object]]
+    message_count: int = 500
+
+
+SENDERS: Final = {
+    "5 values": Sender("tele/meter0/SENSOR", _flat),
+    "41 nested values": Sender("tele/meter1/SENSOR", _nested),
+    "41 nested values, a time and a unit as texts": Sender("tele/meter2/SENSOR", _dated),
+    "the values of a Zigbee2MQTT plug": Sender("zigbee2mqtt/Plug", _plug),
+    "1,000 events of Kepware": Sender("iotgateway", _gateway, message_count=10),
 }
 
 
 def measure_messages(figures: Figures, broker: Broker, shape: str) -> None:
     """Publish a burst with QoS 1, so that its commits cost little. A message is acknowledged when it is stored."""
     random = Random(0)
-    topic = f"tele/meter{list(PAYLOADS).index(shape)}/SENSOR"
-    if PAYLOADS[shape] is _plug:
-        topic = "zigbee2mqtt/Plug"
+    sender = SENDERS[shape]
     burst = b"".join(
-        packets.publish(topic, json.dumps(PAYLOADS[shape](random)).encode(), qos=1, packet_id=1 + number)
-        for number in range(MESSAGES)
+        packets.publish(
+            sender.topic, json.dumps(sender.payload(random)).encode(), qos=1, packet_id=1 + number
+        )
+        for number in range(sender.message_count)
     )
     with connected(broker, ["meter"]) as (client,):
         begun_s = [machine.cpu_of([pid]) for pid in broker.processes]
         client.send(burst)
-        for _ in range(MESSAGES):
+        for _ in range(sender.message_count):
             client.expect(PUBACK)
         took_s = [machine.cpu_of([pid]) - each for pid, each in zip(broker.processes, begun_s, strict=True)]
     for whose, cpu_s in (("the serving node", took_s[0]), ("all nodes", sum(took_s))):
         title = f"an MQTT message with {shape}, {whose}"
-        figures.note(title, title, "cpu-job", broker.name, 1_000 * cpu_s / MESSAGES)
+        figures.note(title, title, "cpu-job", broker.name, 1_000 * cpu_s / sender.message_count)

@@ -209,7 +209,7 @@ class Run(Struct, frozen=True):
     def mqtt(self) -> None:
         with self.versions() as versions:
             brokers = [broker.serving_broker(version.cluster, version.name) for version in versions]
-            for shape in everyday_jobs.PAYLOADS:
+            for shape in everyday_jobs.SENDERS:
                 for number, serving in in_turns(brokers, 1 + self.scale.rounds):
                     # The first round creates the series.
                     everyday_jobs.measure_messages(self.figures if number else Figures(), serving, shape)
