@@ -17,7 +17,7 @@ from appliance.limits import MIB
 from appliance.model import CONFIGURATION, hex_id
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.state import StateMachine
-from appliance.state.descriptions.records import CLAIMS_BEGINNING, FEED, FEEDS_BEGINNING
+from appliance.state.descriptions.records import ASSIGNMENTS_BEGINNING, FEED, FEEDS_BEGINNING
 from appliance.state.entry import command_of
 from appliance.state.operations import decode_command
 from appliance.state.settings.table import LAST_BACKUP_KEY
@@ -77,7 +77,7 @@ def shows_use(state: StateMachine) -> bool:
         or state.corrections.records.values
         or any(key != LAST_BACKUP_KEY for key, _ in state.settings.records())
         or any(
-            key[:1] not in (FEED, FEEDS_BEGINNING, CLAIMS_BEGINNING)
+            key[:1] not in (FEED, FEEDS_BEGINNING, ASSIGNMENTS_BEGINNING)
             for key in state.descriptions.records.values
         )
     )
