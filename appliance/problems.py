@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 
-TELL_AFTER_NS: Final = 120 * SECOND_NS
+NOTIFY_AFTER_NS: Final = 120 * SECOND_NS
 """The usual delay of a notification. A node or a router that only reboots is back by then."""
 
 CHORE_NS: Final = 600 * SECOND_NS
@@ -97,8 +97,8 @@ def _private(severity: Severity, notify: Notify | None = None) -> ProblemKind:
 
 OUTAGE, CRITICAL, WARNING, HINT = Severity
 NODE, LEADER = Route.NODE, Route.LEADER
-_IN_LOG: Final = Notify(Route.LOG, after_ns=TELL_AFTER_NS)
-_WITH_MINORITY: Final = Notify(Route.MINORITY, after_ns=TELL_AFTER_NS)
+_IN_LOG: Final = Notify(Route.LOG, after_ns=NOTIFY_AFTER_NS)
+_WITH_MINORITY: Final = Notify(Route.MINORITY, after_ns=NOTIFY_AFTER_NS)
 
 # Some problems are shown for a fixed time after their last cause, or only while the node runs the broker. Their ends
 # say "no longer reports", which is all that the node knows.
@@ -106,7 +106,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     # Members
     "no_majority": _public(OUTAGE, _WITH_MINORITY),
     "moved_cards": _public(OUTAGE, _WITH_MINORITY),
-    "writes_waiting": _public(OUTAGE, Notify(NODE, "its writes no longer wait", TELL_AFTER_NS)),
+    "writes_waiting": _public(OUTAGE, Notify(NODE, "its writes no longer wait", NOTIFY_AFTER_NS)),
     "slow_leader": _public(WARNING, Notify(NODE, "it is no longer a slow leader", CHORE_NS)),
     "slow_disk": _public(WARNING, Notify(NODE, "it no longer reports a slow disk", CHORE_NS)),
     "frequent_elections": _public(WARNING),
@@ -147,11 +147,13 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "secret_not_used": _public(WARNING),
     "members_differ": _public(WARNING),
     "configuration_unread": _public(WARNING, Notify(NODE, "it has read its whole configuration", CHORE_NS)),
-    "token_expired": _private(WARNING, Notify(LEADER, "no token is expired any more", TELL_AFTER_NS)),
+    "token_expired": _private(WARNING, Notify(LEADER, "no token is expired any more", NOTIFY_AFTER_NS)),
     "web_certificate": _public(WARNING, Notify(NODE, "its web certificate is in order", CHORE_NS)),
     "insecure": _public(WARNING),
     "devices_port_closed": _public(CRITICAL, Notify(NODE, "its port for boards is open", CHORE_NS)),
-    "connection_limit": _public(CRITICAL, Notify(NODE, "its port for gRPC takes new connections again", TELL_AFTER_NS)),
+    "connection_limit": _public(
+        CRITICAL, Notify(NODE, "its port for gRPC takes new connections again", NOTIFY_AFTER_NS)
+    ),
     "name_clash": _public(WARNING, Notify(NODE, "it no longer hears another cluster with its name", CHORE_NS)),
     "address_yielded": _public(CRITICAL, Notify(LEADER, "it has taken the shared address and the name")),
     # These two become outages while no node holds the address. Only that is notified of the first.
@@ -171,17 +173,19 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     # A disk may be missing for a moment. The backup is tried again after ten minutes.
     "backup": _public(WARNING, Notify(NODE, "its backups are in order again", 660 * SECOND_NS, to_all=True)),
     # Forwarding. After a long power cut it is stalled until the router is back.
-    "auto_forward_stalled": _private(CRITICAL, Notify(LEADER, "auto-forward is no longer stalled", TELL_AFTER_NS)),
+    "auto_forward_stalled": _private(CRITICAL, Notify(LEADER, "auto-forward is no longer stalled", NOTIFY_AFTER_NS)),
     "auto_forward_refused": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports refused readings")),
     "auto_forward_lost": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports lost readings")),
     "auto_forward_twin": _private(CRITICAL, Notify(LEADER, "auto-forward no longer leaves out a twin")),
     # A `forward` that runs by hand reports to one node, and its problems also end when it does.
-    "forward_stalled": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports a stall there", TELL_AFTER_NS)),
+    "forward_stalled": _private(
+        CRITICAL, Notify(NODE, "no `raftberry forward` reports a stall there", NOTIFY_AFTER_NS)
+    ),
     "forward_refused": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports refusals there")),
     "forward_lost": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports lost readings there")),
-    "forward_twin": _private(CRITICAL, Notify(NODE, "no `raftberry forward` leaves out a twin there", TELL_AFTER_NS)),
+    "forward_twin": _private(CRITICAL, Notify(NODE, "no `raftberry forward` leaves out a twin there", NOTIFY_AFTER_NS)),
     # Clocks and retention
-    "clock_not_set": _public(OUTAGE, Notify(LEADER, "its clock is set", TELL_AFTER_NS)),
+    "clock_not_set": _public(OUTAGE, Notify(LEADER, "its clock is set", NOTIFY_AFTER_NS)),
     "clock_off": _public(WARNING, _IN_LOG),
     "retention_held": _public(WARNING, Notify(LEADER, "retention is no longer held")),
     "roll_up_refused": _private(WARNING),
@@ -197,11 +201,11 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "replaced_device_sends": _private(CRITICAL, Notify(LEADER, "it no longer reports a replaced device", CHORE_NS)),
     # Alarms
     "alarm_ignores_readings": _private(
-        CRITICAL, Notify(LEADER, "it no longer reports an alarm that ignores readings", TELL_AFTER_NS)
+        CRITICAL, Notify(LEADER, "it no longer reports an alarm that ignores readings", NOTIFY_AFTER_NS)
     ),
     "alarm_sensor_silent": _private(CRITICAL, Notify(Route.ALARM)),
     "alarm_matches_nothing": _private(CRITICAL, Notify(LEADER, "no alarm's pattern is misread any more", CHORE_NS)),
-    "alarm_series_limit": _private(CRITICAL, Notify(LEADER, "no alarm leaves series out any more", TELL_AFTER_NS)),
+    "alarm_series_limit": _private(CRITICAL, Notify(LEADER, "no alarm leaves series out any more", NOTIFY_AFTER_NS)),
     "alarm_outdated": _private(
         CRITICAL, Notify(LEADER, "it no longer reports an alarm on an old name or unit", CHORE_NS)
     ),
@@ -209,7 +213,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
         CRITICAL, Notify(LEADER, "it no longer reports a target that is not reached", is_about_targets=True)
     ),
     "target_on_loopback": _private(
-        CRITICAL, Notify(LEADER, "it no longer reports a target on loopback", TELL_AFTER_NS, is_about_targets=True)
+        CRITICAL, Notify(LEADER, "it no longer reports a target on loopback", NOTIFY_AFTER_NS, is_about_targets=True)
     ),
     # The service that misses the heartbeats raises an alarm of its own.
     "heartbeat_failed": _private(WARNING),
@@ -222,7 +226,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "wired_not_carried": _private(CRITICAL, Notify(NODE, "no wired readings from before its join wait")),
     "wired_sensor_limit": _private(CRITICAL, Notify(NODE, "it reads all its wired sensors again")),
     # The cluster's broker
-    "broker_port_closed": _public(CRITICAL, Notify(NODE, "it no longer reports a closed MQTT port", TELL_AFTER_NS)),
+    "broker_port_closed": _public(CRITICAL, Notify(NODE, "it no longer reports a closed MQTT port", NOTIFY_AFTER_NS)),
     # A lost majority or a full disk is the usual cause, and is notified before.
     "broker_not_storing": _private(OUTAGE, Notify(NODE, "no MQTT messages wait there to be stored", CHORE_NS)),
     "broker_alone": _public(WARNING, _WITH_MINORITY),
@@ -231,8 +235,12 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "broker_shared_client_id": _private(CRITICAL, Notify(NODE, "it no longer reports devices with one client id")),
     "broker_retained_nearly_full": _private(WARNING),
     # The broker that the cluster reads
-    "source_not_reached": _private(OUTAGE, Notify(LEADER, "it no longer fails to read the MQTT broker", TELL_AFTER_NS)),
-    "source_not_on_leader": _public(OUTAGE, Notify(LEADER, "the leader lacks no MQTT broker any more", TELL_AFTER_NS)),
+    "source_not_reached": _private(
+        OUTAGE, Notify(LEADER, "it no longer fails to read the MQTT broker", NOTIFY_AFTER_NS)
+    ),
+    "source_not_on_leader": _public(
+        OUTAGE, Notify(LEADER, "the leader lacks no MQTT broker any more", NOTIFY_AFTER_NS)
+    ),
     "source_settings_differ": _public(WARNING, Notify(LEADER, "the nodes' MQTT settings no longer differ", CHORE_NS)),
     "source_session_yielded": _private(WARNING, Notify(NODE, "it no longer reports a second reader of the broker")),
     "source_is_own_broker": _private(WARNING),

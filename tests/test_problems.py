@@ -31,7 +31,7 @@ def test_the_manual_explains_exactly_the_codes_of_the_table():
     assert set(re.findall(r"\w+", " ".join(cells))) == set(PROBLEMS)
 
 
-def test_targets_are_told_of_all_that_loses_readings_or_blinds_an_alarm_and_of_its_end():
+def test_targets_are_notified_of_all_that_loses_readings_or_blinds_an_alarm_and_of_its_end():
     severe = {
         code for code, kind in PROBLEMS.items() if kind.severity in (Severity.OUTAGE, Severity.CRITICAL)
     }

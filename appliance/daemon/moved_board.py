@@ -26,7 +26,7 @@ from appliance.node.recovery.moved_member import MovedMember, Step, Verdict
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.node.status.report import REUSE
 from appliance.peers.roll_call import call_members
-from appliance.problems import TELL_AFTER_NS
+from appliance.problems import NOTIFY_AFTER_NS
 from appliance.replication.advice import salvage_advice
 from appliance.replication.status import CONFIRM
 from appliance.security.kept import restore_advice
@@ -114,7 +114,7 @@ class MovedBoard:
             are_members_local=are_on_one_machine(serving.directory.identity.members),
             web_url=serving.config.web.url,
         )
-        self._notify_at_ns: int | None = self.clock.monotonic_ns() + TELL_AFTER_NS
+        self._notify_at_ns: int | None = self.clock.monotonic_ns() + NOTIFY_AFTER_NS
         """When the alarm targets are notified if the card still waits. None once they were."""
 
         self._is_call_wanted = asyncio.Event()

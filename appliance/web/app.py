@@ -40,7 +40,7 @@ from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
 from appliance.web.server.responses import JsonResponse
 from appliance.web.server.token_use import TokenUseRecorder
-from appliance.web.views.alarms import AlarmIndex, get_alarms, ringing_alarms
+from appliance.web.views.alarms import AlarmIndex, firing_alarms, get_alarms
 from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
@@ -96,7 +96,7 @@ VIEWS: Final = {
     "/api/v1/mark": ViewRoute(get_mark),
     "/api/v1/preview": ViewRoute(get_preview),
     "/api/v1/struck": ViewRoute(get_struck),
-    "/api/v1/ringing": ViewRoute(ringing_alarms, "alarms"),
+    "/api/v1/ringing": ViewRoute(firing_alarms, "alarms"),
     "/api/v1/alarms": ViewRoute(get_alarms, "alarms"),
 }
 """The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""

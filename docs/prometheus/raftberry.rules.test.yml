@@ -1,9 +1,9 @@
-# `promtool test rules raftberry.rules.test.yml`: what each alert waits for, and that a healthy cluster rings none.
+# `promtool test rules raftberry.rules.test.yml`: what each alert waits for, and that a healthy cluster fires none.
 rule_files: [raftberry.rules.yml]
 evaluation_interval: 15s
 
 tests:
-  - name: a healthy cluster rings nothing
+  - name: a healthy cluster fires nothing
     interval: 15s
     input_series:
       - {series: 'up{job="raftberry",instance="pi-1:7442"}', values: "1x60"}
@@ -33,7 +33,7 @@ tests:
       - {eval_time: 15m, alertname: RaftberryElectionsOften, exp_alerts: []}
       - {eval_time: 15m, alertname: RaftberryClockNotSynchronized, exp_alerts: []}
 
-  - name: a node that does not answer for a minute rings, a scrape that failed once does not
+  - name: a node that does not answer for a minute fires, a scrape that failed once does not
     interval: 15s
     input_series:
       - {series: 'up{job="raftberry",instance="pi-1:7442"}', values: "1 1 0 1 1 1 1 1 1 1"}
@@ -50,7 +50,7 @@ tests:
                 Look at its power, its network and `systemctl status raftberry`. With three nodes one may be lost
                 without harm; mend it before a second goes.
 
-  - name: a cluster without a majority rings once, not once a node
+  - name: a cluster without a majority fires once, not once a node
     interval: 15s
     input_series:
       - {series: 'raftberry_has_quorum{job="raftberry",instance="pi-1:7442"}', values: "1 0x10"}
@@ -81,7 +81,7 @@ tests:
     alert_rule_test:
       - {eval_time: 2m, alertname: RaftberryNoQuorum, exp_alerts: []}
 
-  - name: a full store rings for refused writes and not while there is no majority
+  - name: a full store fires for refused writes and not while there is no majority
     interval: 15s
     input_series:
       - {series: 'raftberry_has_quorum{job="raftberry",instance="pi-1:7442"}', values: "1x10"}

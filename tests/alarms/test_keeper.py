@@ -44,7 +44,7 @@ def isolate(made: Cluster, machine: Machine) -> None:
             made.disconnect(machine.member.member_id, other)
 
 
-def test_an_alarm_rings_once_when_its_time_has_passed(home: Cluster) -> None:
+def test_an_alarm_fires_once_when_its_time_has_passed(home: Cluster) -> None:
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
     home.run_for(19 * SECOND_MS)

@@ -15,7 +15,7 @@ from appliance.replication.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.memory_node import memory_node
 from tests.replication.retention.test_keeper import _Serving
 
@@ -47,23 +47,23 @@ def problems_of(*machines):
     return problems
 
 
-def test_a_problem_that_flaps_or_changes_its_text_is_told_once_and_so_is_its_end(home):
+def test_a_problem_that_flaps_or_changes_its_text_is_notified_once_and_so_is_its_end(home):
     name = home.followers[0].member.name
     problems = problems_of(home.followers[0])
     for degrees in (80, 81, 82):
-        problems[:] = [Problem("hot", f"it has {degrees} degrees"), Problem("untold", "a detail")]
+        problems[:] = [Problem("hot", f"it has {degrees} degrees"), Problem("unlisted", "a detail")]
         home.run_for(15 * SECOND_MS)
         problems[:] = [Problem("hot", "")]
         home.run_for(30 * SECOND_MS)
-    assert told(home) == [(f"Node {name}: it has 80 degrees.", True)]
+    assert notifications(home) == [(f"Node {name}: it has 80 degrees.", True)]
     home.run_for(MINUTE_MS)
-    assert told(home)[1:] == [(f"Node {name}: it is cool again.", False)]
+    assert notifications(home)[1:] == [(f"Node {name}: it is cool again.", False)]
     problems[:] = [Problem("hot", "it is hot again")]
     home.run_for(15 * SECOND_MS)
-    assert told(home)[2:] == [(f"Node {name}: it is hot again.", True)]
+    assert notifications(home)[2:] == [(f"Node {name}: it is hot again.", True)]
 
 
-def test_a_problem_that_comes_and_goes_for_hours_is_told_three_times():
+def test_a_problem_that_comes_and_goes_for_hours_is_notified_three_times():
     sent, now = [], SimpleNamespace(ns=0)
     clock = SimpleNamespace(monotonic_ns=lambda: now.ns)
     targets = {PHONE.name: PHONE}
@@ -107,9 +107,9 @@ def test_further_subjects_of_a_problem_share_one_message_after_ten_minutes(home)
     for name in "abcde":
         problems.append(Problem("hot", f"{name} is hot", subject=name))
         home.run_for(MINUTE_MS)
-    assert len(told(home)) == 1
+    assert len(notifications(home)) == 1
     home.run_for(6 * MINUTE_MS)
-    assert [text.partition(": ")[2] for text, _ in told(home)] == [
+    assert [text.partition(": ")[2] for text, _ in notifications(home)] == [
         "a is hot.",
         "b is hot; c is hot; d is hot; and 2 more, which `raftberry status` shows.",
     ]
@@ -132,16 +132,16 @@ def test_a_problem_with_a_delay_must_last_without_a_break(home):
         home.run_for(90 * SECOND_MS)
         problems.clear()
         home.run_for(15 * SECOND_MS)
-    assert told(home) == []
+    assert notifications(home) == []
     problems[:] = [Problem("slow", "it is slow")]
     home.run_for(140 * SECOND_MS)
-    assert told(home) == [(f"Node {home.leader.member.name}: it is slow.", True)]
+    assert notifications(home) == [(f"Node {home.leader.member.name}: it is slow.", True)]
 
 
-def test_only_the_leader_tells_a_problem_of_the_whole_cluster(home):
+def test_only_the_leader_notifies_of_a_problem_of_the_whole_cluster(home):
     problems_of(home.leader, *home.followers).append(Problem("shared", "all have it"))
     home.run_for(15 * SECOND_MS)
-    assert told(home) == [(f"Node {home.leader.member.name}: all have it.", True)]
+    assert notifications(home) == [(f"Node {home.leader.member.name}: all have it.", True)]
 
 
 def transfer_leadership(home):
@@ -153,20 +153,20 @@ def transfer_leadership(home):
     assert home.leader is not old
 
 
-def test_a_new_leader_does_not_repeat_a_problem_and_tells_its_end(home):
+def test_a_new_leader_does_not_repeat_a_problem_and_notifies_of_its_end(home):
     problems = problems_of(*home.machines.values())
     problems.append(Problem("shared", "all have it"))
     home.run_for(15 * SECOND_MS)
     transfer_leadership(home)
-    assert len(told(home)) == 1
+    assert len(notifications(home)) == 1
     problems.clear()
     home.run_for(75 * SECOND_MS)
-    assert told(home)[1:] == [(f"Node {home.leader.member.name}: that is over.", False)]
+    assert notifications(home)[1:] == [(f"Node {home.leader.member.name}: that is over.", False)]
     alarms = home.leader.core.state.alarms
     assert (alarms.node_problems, alarms.events.last_id) == (set(), 0)
 
 
-def test_a_new_leader_tells_only_the_target_that_has_missed_a_problem(home):
+def test_a_new_leader_notifies_only_the_target_that_has_missed_a_problem(home):
     submit(home, set_alarm_target(replace(PHONE, name="tablet")))
     dead = {"tablet"}
     home.receiver.answer = lambda _, message: Delivery(
@@ -191,17 +191,20 @@ def test_marks_bring_no_problem_of_nodes_into_the_history_while_no_target_wants_
     assert alarms.events.last_id == 0
 
 
-def test_a_new_leader_tells_a_subject_that_is_new(home):
+def test_a_new_leader_notifies_of_a_subject_that_is_new(home):
     problems = problems_of(*home.machines.values())
     problems.append(Problem("shared", "a has it", subject="a"))
     home.run_for(15 * SECOND_MS)
     problems.append(Problem("shared", "b has it", subject="b"))
     transfer_leadership(home)
-    assert [text.partition(": ")[2] for text, _ in told(home)] == ["a has it.", "b has it; a has it."]
+    assert [text.partition(": ")[2] for text, _ in notifications(home)] == [
+        "a has it.",
+        "b has it; a has it.",
+    ]
 
 
 @pytest.mark.parametrize("comes_back", [False, True])
-def test_a_restarted_node_gives_its_problem_time_to_show_again_and_tells_its_end(home, comes_back):
+def test_a_restarted_node_gives_its_problem_time_to_show_again_and_notifies_of_its_end(home, comes_back):
     member = home.followers[0].member
     problems_of(home.followers[0]).append(Problem("hot", "it is hot"))
     home.run_for(15 * SECOND_MS)
@@ -213,9 +216,9 @@ def test_a_restarted_node_gives_its_problem_time_to_show_again_and_tells_its_end
         problems.append(Problem("hot", "it is hot"))
         home.run_for(2 * MINUTE_MS)
         problems.clear()
-    assert len(told(home)) == 1
+    assert len(notifications(home)) == 1
     home.run_for(90 * SECOND_MS)
-    assert told(home)[1:] == [(f"Node {member.name}: it is cool again.", False)]
+    assert notifications(home)[1:] == [(f"Node {member.name}: it is cool again.", False)]
 
 
 def test_a_target_that_is_added_later_hears_of_a_problem_that_still_holds(home):
@@ -235,10 +238,10 @@ def test_a_quarantined_node_retries_until_the_target_answers(home):
     home.run_for(15 * SECOND_MS)
     home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     home.run_for(MINUTE_MS)
-    assert told(home).count((f"Node {machine.member.name}: it is hot.", True)) == 1
+    assert notifications(home).count((f"Node {machine.member.name}: it is hot.", True)) == 1
 
 
-async def test_a_problem_of_another_part_of_the_process_is_told():
+async def test_a_problem_of_another_part_of_the_process_is_notified():
     async with memory_node() as node:
         await node.commit(set_alarm_target(PHONE))
         node.other_problems.append(lambda: [Problem("spool_full", "the spool is full")])

@@ -45,7 +45,7 @@ def events(node: MemoryNode) -> list[tuple[str, bool]]:
 
 
 @pytest.mark.parametrize("program", DEVICES)
-async def test_a_device_rings_once_when_all_of_it_is_silent_and_its_will_changes_nothing(
+async def test_a_device_fires_once_when_all_of_it_is_silent_and_its_will_changes_nothing(
     program: str,
 ) -> None:
     repeated, will, *others = DEVICES[program]
@@ -116,7 +116,7 @@ def every(minutes: range, readings: str) -> Story:
 
 
 def of_device(measured: str, announced: str, *, has_gateway: bool) -> dict[str, tuple[Story, list[str]]]:
-    """Return the life of a healthy device and of one that dies, each with the sensors that ring in the end."""
+    """Return the life of a healthy device and of one that dies, each with the sensors that fire in the end."""
     start = {0: f"{announced} 1, {measured} 20"}
     afterwards = {15: f"{announced} 0"} | every(range(20, 45, 5), f"{announced} {has_gateway:d}")
     return {
@@ -148,7 +148,7 @@ STORIES = {
 
 
 @pytest.mark.slow
-async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_never() -> None:
+async def test_dead_devices_and_stopped_heartbeats_fire_once_and_healthy_ones_never() -> None:
     numbered = list(enumerate(STORIES.values()))
     async with memory_node() as node:
         await node.commit(set_alarm(DEAD))
@@ -160,7 +160,7 @@ async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_ne
                 names, _, value = reading.rpartition(" ")
                 await send(node, names, value=float(value), is_from_mqtt=True)
             await node.wait(MINUTE)
-        dead = [sensor.replace("#", str(number)) for number, (_, ringing) in numbered for sensor in ringing]
+        dead = [sensor.replace("#", str(number)) for number, (_, firing) in numbered for sensor in firing]
         assert sorted(events(node)) == [(sensor, True) for sensor in sorted(dead)]
 
 
@@ -169,7 +169,7 @@ async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_ne
 @pytest.mark.parametrize(
     ("metric", "value"), [("status", 0.0), ("status", 1.0), ("connected", 0.0), ("availability", 1.0)]
 )
-async def test_a_heartbeat_named_like_availability_rings_when_it_stops_and_not_before(
+async def test_a_heartbeat_named_like_availability_fires_when_it_stops_and_not_before(
     metric: str, value: float, glob: str, *, is_from_mqtt: bool
 ) -> None:
     async with memory_node() as node:
@@ -238,9 +238,9 @@ def test_a_firing_announcement_is_revived_and_a_heartbeat_ends_with_its_next_bea
     home.commit(write_batch(home.state, beats))
     assert {event.sensor for event in home.wait(10 * MINUTE)} == {"tele/plug", "router"}
     devices = SilentDevices()
-    ringing = list(home.state.alarms.instances.values())
-    assert devices.ensure_devices(home.state, ringing, 0)
-    assert [one.key[1] for one in devices.revived(home.state, ringing, 0)] == ["tele/plug"]
+    firing = list(home.state.alarms.instances.values())
+    assert devices.ensure_devices(home.state, firing, 0)
+    assert [one.key[1] for one in devices.revived(home.state, firing, 0)] == ["tele/plug"]
     home.commit(write_batch(home.state, [Reading("router", "connected", home.unix_ns, 1.0)]))
     assert [(event.sensor, event.ringing) for event in home.wait(SECOND)] == [("router", False)]
 

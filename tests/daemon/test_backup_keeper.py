@@ -227,7 +227,7 @@ async def test_the_record_gets_the_cluster_id() -> None:
         )
 
 
-async def test_every_target_is_told_of_a_lasting_lack_of_backups_and_of_its_end(tmp_path: Path) -> None:
+async def test_every_target_is_notified_of_a_lasting_lack_of_backups_and_of_its_end(tmp_path: Path) -> None:
     async with memory_node() as node, keeping(node, tmp_path) as api:
         await node.commit(
             set_alarm_target(Target("phone", "ntfy", "https://ntfy.example/a", wants_node_problems=False))

@@ -77,10 +77,10 @@ def wait_in_board(
 
 
 @pytest.mark.parametrize(("delay_ns", "count"), [(0, 1), (10**18, 0)], ids=["long", "not yet"])
-def test_a_card_that_waits_long_tells_its_targets_once_what_to_type(
+def test_a_card_that_waits_long_notifies_its_targets_once_what_to_type(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, delay_ns: int, count: int
 ) -> None:
-    monkeypatch.setattr(moved_board, "TELL_AFTER_NS", delay_ns)
+    monkeypatch.setattr(moved_board, "NOTIFY_AFTER_NS", delay_ns)
     _, notes = wait_in_board(tmp_path, monkeypatch, [])
     assert len(notes) == count
     assert all("pi-2" in note and "`sudo raftberry recover --moved-card`" in note for note in notes)
@@ -124,7 +124,7 @@ def test_a_confirmation_during_the_last_call_gets_its_answer(
 
 
 @pytest.mark.parametrize(("delay_ns", "count"), [(0, 1), (10**18, 0)], ids=["told", "not told"])
-def test_a_card_that_votes_again_tells_the_targets_that_heard_of_its_wait(
+def test_a_card_that_votes_again_notifies_the_targets_that_heard_of_its_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, delay_ns: int, count: int
 ) -> None:
     def resume(board: moved_board.MovedBoard) -> None:
@@ -135,7 +135,7 @@ def test_a_card_that_votes_again_tells_the_targets_that_heard_of_its_wait(
             board._serving, "stopped", SimpleNamespace(is_set=lambda: "has answered" in board.advice)
         )
 
-    monkeypatch.setattr(moved_board, "TELL_AFTER_NS", delay_ns)
+    monkeypatch.setattr(moved_board, "NOTIFY_AFTER_NS", delay_ns)
     # The target is not free at once, so the note outlasts the phase.
     monkeypatch.setattr(notification_queue, "NEXT_AFTER_NS", 10**15)
     board, notes = wait_in_board(tmp_path, monkeypatch, [], resume)
@@ -152,7 +152,7 @@ def test_a_card_that_stays_out_corrects_the_advice_that_its_targets_got(
         monkeypatch.setattr(board.member, "decide", lambda *_, **__: Verdict(Step.CLONE))
         monkeypatch.setattr(board._serving, "stopped", SimpleNamespace(is_set=lambda: False))
 
-    monkeypatch.setattr(moved_board, "TELL_AFTER_NS", delay_ns)
+    monkeypatch.setattr(moved_board, "NOTIFY_AFTER_NS", delay_ns)
     monkeypatch.setattr(notification_queue, "NEXT_AFTER_NS", 0)
     _, notes = wait_in_board(tmp_path, monkeypatch, [], meet_original)
     assert ["it stays out" in note for note in notes] == [False, True] * count

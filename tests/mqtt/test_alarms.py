@@ -1,4 +1,4 @@
-"""Alarms at a real Mosquitto: what it is told, what it keeps, and what becomes of messages that it does not take."""
+"""Alarms at a real Mosquitto: what it is sent, what it keeps, and what becomes of messages that it does not take."""
 
 from __future__ import annotations
 
@@ -34,17 +34,15 @@ def connection(port: int, *topics: str) -> SourceConnection:
 
 
 async def send(
-    port: int, sent: Message, *ringing: str, may_send: bool = True, timeout_s: float = 30
+    port: int, sent: Message, *firing: str, may_send: bool = True, timeout_s: float = 30
 ) -> Delivery:
-    told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
-    state = Mock(
-        settings=StateMachine(StateOptions()).settings, alarms=Mock(notified_names=lambda _: ringing)
-    )
+    delivery: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
+    state = Mock(settings=StateMachine(StateOptions()).settings, alarms=Mock(notified_names=lambda _: firing))
     sender = AlarmPublisher(
         SourceSettings(BrokerAddress("127.0.0.1", port), ()), lambda: state, Mock(), timeout_s
     )
-    sender.send(sent, lambda: may_send, told.set_result)
-    return await told
+    sender.send(sent, lambda: may_send, delivery.set_result)
+    return await delivery
 
 
 async def kept(broker: Mosquitto) -> dict[str, Publication]:
@@ -65,7 +63,7 @@ async def kept(broker: Mosquitto) -> dict[str, Publication]:
 
 @pytest.mark.slow
 async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
-    cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
+    cold, damp = message("mqtt", "hall", firing=False), message("mqtt", "attic", alarm="damp +5 #1")
     damp.events[0].id += 1
     both = Message(TARGET, cold.events + damp.events, (0, 0))
     assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(DeliveryVerdict.SENT)
@@ -73,7 +71,7 @@ async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> 
     assert list(found) == ["home/alarms/freezer", "home/alarms/damp %2B5 %231"]
     assert all(arrival.retain for arrival in found.values())
     freezer = json.loads(found["home/alarms/freezer"].payload)
-    assert freezer["ringing"], "another series of this alarm still rings"
+    assert freezer["ringing"], "another series of this alarm still fires"
     assert [(alarm["sensor"], alarm["state"]) for alarm in freezer["alarms"]] == [("hall", "over")]
 
     await send(broker.port, replace(both, events=cold.events, ages_ns=(0,)))
@@ -118,9 +116,9 @@ async def test_the_own_broker_gets_each_event_once_while_the_source_is_down() ->
         return ""
 
     async def send_to_both(sent: Message) -> Delivery:
-        told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
-        sender.send(sent, lambda: True, told.set_result)
-        return await told
+        delivery: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
+        sender.send(sent, lambda: True, delivery.set_result)
+        return await delivery
 
     settings = StateMachine(StateOptions()).settings
     state = Mock(settings=Mock(source=settings.source), alarms=Mock(notified_names=lambda _: ()))

@@ -51,7 +51,7 @@ def test_wrong_clocks_neither_raise_nor_hide_alarms_of_silent_sensors(
 
 
 @pytest.mark.long
-def test_a_value_that_swings_around_its_limit_rings_once(cluster: Cluster, receiver: Receiver) -> None:
+def test_a_value_that_swings_around_its_limit_fires_once(cluster: Cluster, receiver: Receiver) -> None:
     set_target(cluster.nodes[0], receiver.url)
     cluster.command(*FREEZER, "--until", "-12")
     keep_sensing(cluster, 3_600 if IS_COMPLETE else 10, [-10.05, -9.95], "freezer")

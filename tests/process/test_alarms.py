@@ -22,7 +22,7 @@ from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.support.webhooks import OK, Receiver
 
 
-def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(cluster: Cluster, receiver: Receiver) -> None:
+def test_an_alarm_is_set_tested_fires_is_muted_and_deleted(cluster: Cluster, receiver: Receiver) -> None:
     assert "local socket" in cluster.command("alarm", "target", "set", "phone", receiver.url, status=1).stderr
     set_target(cluster.nodes[0], receiver.url)
     assert cluster.row("alarm", "test")["sent"] is True

@@ -70,7 +70,7 @@ def test_an_orderly_end_stores_the_messages_of_qos_0(cluster: Cluster, end: str)
     wait_for("the readings", lambda: values_of(other, "plug", "count") == list(range(50)))
 
 
-def test_a_node_that_stops_with_readings_that_no_disk_takes_tells_the_targets(
+def test_a_node_that_stops_with_readings_that_no_disk_takes_notifies_the_targets(
     node: Node, receiver: Receiver
 ) -> None:
     set_target(node, receiver.url)

@@ -135,7 +135,7 @@ def test_three_nodes_in_quarantine_become_a_cluster_with_the_readings_of_all(
 
 
 @pytest.mark.parametrize("damaged", ["journal/ring", "store.1/data.mdb", "CURRENT"])
-def test_a_node_that_starts_in_quarantine_tells_the_targets(
+def test_a_node_that_starts_in_quarantine_notifies_the_targets(
     secured_node: Node, receiver: Receiver, damaged: str
 ) -> None:
     node = secured_node

@@ -91,7 +91,7 @@ ALARM_TIMES: Sizes = (
     (meter_window, "PARTS", 10**12),
     (confirmations, "OUTAGE_NS", 2_000_000_000),
     (node_problems, "POLL_EVERY_NS", 200_000_000),
-    (node_problems, "TELL_AFTER_NS", 3_000_000_000),
+    (node_problems, "NOTIFY_AFTER_NS", 3_000_000_000),
     (catch_up, "ANSWERS_WITHIN_NS", 1_000_000_000),
     (node_problems, "END_AFTER_NS", 1_000_000_000),
     (notification_queue, "NEXT_AFTER_NS", 300_000_000),

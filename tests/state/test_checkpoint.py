@@ -230,7 +230,7 @@ def test_a_store_with_records_missing_is_refused(table: str, what: str) -> None:
         StateMachine.restore(FakeReader(node.store.position, tables))
 
 
-def test_a_checkpoint_and_a_hash_keep_a_ringing_alarm_whose_series_is_deleted_meanwhile() -> None:
+def test_a_checkpoint_and_a_hash_keep_a_firing_alarm_whose_series_is_deleted_meanwhile() -> None:
     home = Home(replace(FREEZER, for_ns=0))
     home.read(5.0)
     check_captures_during(home, encode_command([delete_series("*", "*")], time_unix_nano=NOW, elapsed_nano=1))

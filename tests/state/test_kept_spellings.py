@@ -39,7 +39,7 @@ def test_a_new_series_does_not_fall_to_a_shorter_policy(globs: list[str], kept: 
 
 
 @pytest.mark.parametrize(("glob", "kept"), [(SPELLED + "*", SPELLED), (COMPOSED, COMPOSED), ("*", COMPOSED)])
-def test_an_alarm_rings_for_a_new_series(glob: str, kept: str) -> None:
+def test_an_alarm_fires_for_a_new_series(glob: str, kept: str) -> None:
     home = Home(replace(FREEZER, sensor=glob))
     home.read(5.0, *name_of_write(home))
     assert [(event.sensor, event.ringing) for event in home.wait(11 * MINUTE)] == [(kept, True)]

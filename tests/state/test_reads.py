@@ -15,7 +15,7 @@ from tests.state.random_operations import span_delete
 HIGH = Rule("high", "*", "m", Condition.ABOVE, 5, 5)
 
 
-def ringing(node):
+def firing(node):
     return [key[1] for key, instance in sorted(node.state.alarms.instances.items()) if instance.is_firing]
 
 
@@ -37,7 +37,7 @@ def test_a_reading_after_a_clock_was_set_back_is_the_latest():
         ]
 
 
-def test_a_reading_of_the_future_from_before_the_first_raise_rings_no_alarm_and_hides_none():
+def test_a_reading_of_the_future_from_before_the_first_raise_fires_no_alarm_and_hides_none():
     node = Cluster(level=features.FIRST)
     node.commit(write([YEAR_2036], [9.0]))
     node.raise_level()
@@ -63,10 +63,10 @@ def test_no_alarm_watches_a_replaced_and_hidden_series_until_it_is_deleted_and_w
     )
     home.commit(write([2], [9.0], "a"))
     home.wait(1)
-    assert ringing(home) == ["b"]
+    assert firing(home) == ["b"]
     home.commit(delete_series("a", "m"))
     home.commit(write([3], [9.0], "a"))
-    assert ringing(home) == ["a", "b"]
+    assert firing(home) == ["a", "b"]
 
 
 def test_a_silence_is_named_by_a_measurement_of_its_sensor():

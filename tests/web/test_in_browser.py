@@ -101,7 +101,9 @@ def test_entries_that_a_node_has_not_applied_count_as_its_lag(tour):
 @pytest.mark.long
 def test_a_single_pi_has_no_red_problem_and_no_election_to_watch(tour):
     with tour.owner_page("#/cluster") as page:
-        expect(page.locator(".alarms:not(.ring)")).to_contain_text(re.compile("No problems.*cluster of one"))
+        expect(page.locator(".alarms:not(.has-problems)")).to_contain_text(
+            re.compile("No problems.*cluster of one")
+        )
         page.evaluate("location.hash = '#/raft'")
         expect(page.locator(".caption")).to_contain_text("the only node that votes")
 

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.process
 
 HOUR_S = 3_600
 DAY_S = 24 * HOUR_S
-RINGING = """async () => (await import(new URL("call.js", document.scripts[0].src))).get("/api/v1/ringing")"""
+FIRING = """async () => (await import(new URL("call.js", document.scripts[0].src))).get("/api/v1/ringing")"""
 NO_MAJORITY = {"status": 503, "json": {"error": "it reaches no majority", "reason": "NO_LEADER"}}
 
 
@@ -171,13 +171,13 @@ def test_home_announces_no_end_of_an_alarm_that_is_renamed(tour, page):
         write_ago(tour, name, "heat", {0: 9})
     wait_for(
         "both alarms",
-        lambda: {"grill", "sauna"} <= {one["name"] for one, _ in page.evaluate(RINGING)["ringing"]},
+        lambda: {"grill", "sauna"} <= {one["name"] for one, _ in page.evaluate(FIRING)["ringing"]},
     )
     call(page, "AlarmService/MuteAlarm", name="grill")
     go(page, "#/home")
     box = page.get_by_role("region", name="Alarms")
     expect(box).to_contain_text("grill")
-    (alarm,) = (one for one in page.evaluate(RINGING)["ringing"] if one[0]["name"] == "grill")
+    (alarm,) = (one for one in page.evaluate(FIRING)["ringing"] if one[0]["name"] == "grill")
     call(page, "AlarmService/SetAlarm", alarm=alarm[0] | {"name": "barbecue"}, replaces=alarm[0])
     # Muting lets the page ask again.
     box.get_by_role("button", name="Mute sauna").click()

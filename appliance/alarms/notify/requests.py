@@ -124,14 +124,14 @@ def _discord(message: Message) -> Body:
     )
 
 
-def plain_json(message: Message, ringing: bool) -> Body:
-    """Return the body of a notification for a generic JSON webhook. ringing: whether an alarm is firing."""
-    is_withdrawn = not ringing and any(event.withdrawal for event in message.events)
+def plain_json(message: Message, has_firing: bool) -> Body:
+    """Return the body of a notification for a generic JSON webhook. has_firing: whether an alarm is firing."""
+    is_withdrawn = not has_firing and any(event.withdrawal for event in message.events)
     return json_body(
         {
             "id": message_id(message),
             "title": title_of(message),
-            "ringing": ringing,
+            "ringing": has_firing,
             **({"withdrawn": True} if is_withdrawn else {}),
             "text": text_of(message),
             "alarms": [event_fields(event) for event in message.events],

@@ -154,7 +154,7 @@ def are_on_one_machine(members: Iterable[Member]) -> bool:
 def loopback_problems(targets: Iterable[Target], members: Iterable[Member]) -> list[Problem]:
     """Return a problem for each target on loopback in a cluster that spans machines.
 
-    Such a target works until a second machine joins. Without this, only a missed alarm would tell the owner.
+    Such a target works until a second machine joins. Without this, only a missed alarm would show that to the owner.
     """
     local = [target for target in targets if is_loopback(host_of(target.url))]
     if not local or are_on_one_machine(members):

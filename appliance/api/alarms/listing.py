@@ -60,8 +60,8 @@ class ListedAlarm(NamedTuple):
     """Whether the sensor of one of its series has died."""
     is_blind: bool
     """Whether it certainly cannot fire for one of its series."""
-    ringing: list[AlarmInstance]
-    """The firing instances, sorted by name. Messages and pages call a firing alarm *ringing*."""
+    firing: list[AlarmInstance]
+    """The firing instances, sorted by name."""
     muted: list[AlarmInstance]
     """The other instances that have a timed mute of their own, sorted by name."""
 
@@ -141,7 +141,7 @@ class AlarmListing:
                     watched_count=len(found),
                     pending_count=sum(one.is_bad and not one.is_firing for one in found),
                     muted_ns=max(0, states[name].muted_until_ns - self._elapsed_ns),
-                    ringing=sorted((one for one in found if one.is_firing), key=lambda one: one.key),
+                    firing=sorted((one for one in found if one.is_firing), key=lambda one: one.key),
                     muted=sorted(filter(self._is_muted_ahead, found), key=lambda one: one.key),
                 )
 
@@ -214,8 +214,8 @@ class AlarmListing:
             warning=listed.warning,
             display_name=listed.wording.subject,
             display_condition=listed.wording.of_condition(rule_message(listed.rule)),
-            ringing_count=len(listed.ringing),
-            ringing=[self._firing_message(one) async for one in self.still_firing(listed.ringing)],
+            ringing_count=len(listed.firing),
+            ringing=[self._firing_message(one) async for one in self.still_firing(listed.firing)],
             muted_series=[one async for one in self.muted_series(listed.muted)],
         )
 

@@ -124,10 +124,8 @@ def set_target(
     settings = {key: value for key, value in _row(result).items() if key in ("heartbeat", "node_problems")}
     emit_change(row | settings, row | set_result(response), output)
     alarms = () if stored.name else connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).alarms
-    if ringing := [one.alarm.name for one in alarms if one.ringing and not one.alarm.to]:
-        note(
-            f"these alarms fire already, so it gets only their reminders and their end: {', '.join(ringing)}"
-        )
+    if firing := [one.alarm.name for one in alarms if one.ringing and not one.alarm.to]:
+        note(f"these alarms fire already, so it gets only their reminders and their end: {', '.join(firing)}")
     note(f"try it with `{shell_command('raftberry alarm test', name)}`")
 
 

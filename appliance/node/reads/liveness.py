@@ -18,7 +18,7 @@ from appliance.devices.offline import OFFLINE_TEXTS
 from appliance.errors import NotFound
 from appliance.names.roll_ups import rolled_from
 from appliance.node.reads.device_series import CACHE_BYTES_MAX, ENTRY_BYTES, DeviceSeries
-from appliance.problems import TELL_AFTER_NS
+from appliance.problems import NOTIFY_AFTER_NS
 from appliance.replication.parts import NodeParts
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS, TIME_MIN
@@ -253,7 +253,7 @@ class Liveness:
             pause_ns = pauses.interval_ns
         # One in deep sleep is offline between any two readings or batches, so it must have missed one.
         sleep_ns = 1.5 * max(pause_ns, self.upload_interval_ns(*last.names))
-        due_ns = max(since_ns + absence.limit_ns, since_ns + TELL_AFTER_NS, last.seen_ns + sleep_ns)
+        due_ns = max(since_ns + absence.limit_ns, since_ns + NOTIFY_AFTER_NS, last.seen_ns + sleep_ns)
         if self._node.cluster_clock.wall_ns() < due_ns:
             return None
         return Silence("offline", since_ns, last.seen_ns, sleep_ns)

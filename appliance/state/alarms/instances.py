@@ -102,10 +102,10 @@ class AlarmInstance:
         "mute",
         "muted_until_ns",
         "named_by",
+        "notified_of_silence",
         "remind_at_ns",
         "rule",
         "saw_first_write",
-        "silence_told",
         "silent_before_ns",
         "since",
         "since_at",
@@ -147,7 +147,7 @@ class AlarmInstance:
         self.known_kind = _PLAIN_METER
         """The kind of its meter unless the owner has declared one. The leader brings it into the log."""
 
-        self.silence_told: tuple[str, ...] = ()
+        self.notified_of_silence: tuple[str, ...] = ()
         """The targets that know that this series of a rule on values is silent, sorted."""
 
         self.upload_interval_ns = 0
@@ -348,7 +348,7 @@ def instance_record(instance: AlarmInstance) -> bytes:
         remind_at_nano=instance.remind_at_ns,
         meter=instance.meter.record() if instance.meter else None,
         known_kind="" if instance.known_kind is MeterKind.METER else instance.known_kind,
-        silence_told=instance.silence_told,
+        silence_told=instance.notified_of_silence,
         changed_time=instance.changed_time,
         bad_for_nano=instance.bad_for_ns,
         upload_interval_nano=instance.upload_interval_ns,
@@ -385,7 +385,7 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
         instance.set_arrival(min(record.arrived_nano, NEVER), min(record.credit_nano, NEVER))
     instance.bad_for_ns = min(record.bad_for_nano, rule.for_ns)
     instance.upload_interval_ns = record.upload_interval_nano
-    instance.silence_told = tuple(record.silence_told)
+    instance.notified_of_silence = tuple(record.silence_told)
     instance.is_firing = record.ringing
     instance.is_notified = record.told
     instance.muted_until_ns = record.muted_until_nano

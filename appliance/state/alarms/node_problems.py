@@ -21,7 +21,7 @@ FULL: Final = "full"
 CLOCK: Final = "clock"
 UNHELD: Final = "unheld"
 
-TOLD: Final = "told/"
+NOTIFIED: Final = "told/"
 """The prefix of the kinds that make no event. They mark what a node has sent by itself: alarms/receipts.py."""
 
 ProblemKey = tuple[str, str]

@@ -61,15 +61,17 @@ def set_known_kinds(kinds: Mapping[InstanceKey, MeterKind]) -> command_pb2.Opera
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(known_kinds=known))
 
 
-def note_silences_told(keys: Iterable[InstanceKey], target: str, *, is_silent: bool) -> command_pb2.Operation:
+def note_silences_notified(
+    keys: Iterable[InstanceKey], target: str, *, is_silent: bool
+) -> command_pb2.Operation:
     """Return the operation that records a message about silent series, or its all-clear."""
-    told = [
+    receipts = [
         command_pb2.TurnAlarms.SilenceTold(
             alarm=alarm, sensor=sensor, metric=metric, target=target, silent=is_silent
         )
         for alarm, sensor, metric in keys
     ]
-    return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(silences_told=told))
+    return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(silences_told=receipts))
 
 
 def set_upload_intervals(intervals: Iterable[tuple[InstanceKey, int]]) -> command_pb2.Operation:

@@ -1,6 +1,6 @@
 // What stands around every page: the links to the pages, the state of the connection, the menu with the theme, the foot.
 
-import { useRinging } from "./alarms/ringing.js";
+import { useFiring } from "./alarms/firing.js";
 import { call } from "./call.js";
 import * as format from "./format.js";
 import { Icon } from "./icons.js";
@@ -53,9 +53,9 @@ export function useClusterName() {
 }
 
 /** @param {{ page: string }} props */
-function RingingCount({ page }) {
-  const count = useRinging([page]).answer?.ringing_count;
-  return count ? html`<span class="ringing-count">${count}<span class="sr"> firing</span></span>` : null;
+function FiringCount({ page }) {
+  const count = useFiring([page]).answer?.ringing_count;
+  return count ? html`<span class="firing-count">${count}<span class="sr"> firing</span></span>` : null;
 }
 
 function Connection() {
@@ -85,7 +85,7 @@ export function Header({ current, title, onRepeat }) {
     <nav aria-label="Pages">
       <a ...${to("home")}><${Icon} name="home" />Home</a>
       <a ...${to("chart")}><${Icon} name="chart" />Chart</a>
-      <a ...${to("alarms")}><${Icon} name="alarms" />Alarms${current && !isLocked() && html`<${RingingCount} page=${current} />`}</a>
+      <a ...${to("alarms")}><${Icon} name="alarms" />Alarms${current && !isLocked() && html`<${FiringCount} page=${current} />`}</a>
       <a ...${to("settings")}><${Icon} name="settings" />Settings</a>
     </nav>
     <div class="top-end">

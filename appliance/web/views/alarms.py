@@ -57,7 +57,7 @@ class AlarmWording(Struct):
     is_limit_a_number: bool
 
 
-class RingingSeries(Struct):
+class FiringSeries(Struct):
     sensor: str
     metric: str
     wording: AlarmWording
@@ -84,7 +84,7 @@ class ShownAlarm(Struct):
     is_silent: bool
     is_blind: bool
     ringing_count: int
-    ringing: list[RingingSeries]
+    ringing: list[FiringSeries]
     """The first SHOWN_MAX, by name."""
 
     muted_series: list[Annotated[dict[str, Any], alarm_pb2.MutedSeries]]
@@ -97,9 +97,9 @@ class AlarmsAnswer(Struct):
     may_mute: bool
 
 
-class RingingAlarms(Struct):
+class FiringAlarms(Struct):
     ringing_count: int
-    ringing: list[tuple[AlarmJson, RingingSeries]]
+    ringing: list[tuple[AlarmJson, FiringSeries]]
     """The newest SHOWN_MAX."""
 
     targets: list[TargetJson]
@@ -110,7 +110,7 @@ class AlarmIndex:
     """A cache of all alarm instances by their series, and of the firing ones, newest first."""
 
     def __init__(self, node: AnyNode) -> None:
-        self.ringing: list[AlarmInstance] = []
+        self.firing: list[AlarmInstance] = []
         self._node = node
         self._by_series: dict[Name, list[AlarmInstance]] = {}
         self._refreshed_s = -REFRESH_S
@@ -122,13 +122,13 @@ class AlarmIndex:
             if time.monotonic() - self._refreshed_s < REFRESH_S:
                 return
             by_series: dict[Name, list[AlarmInstance]] = {}
-            ringing: list[AlarmInstance] = []
+            firing: list[AlarmInstance] = []
             async for instance in yielding(list(self._node.state.alarms.instances.values())):
                 by_series.setdefault(instance.key[1:], []).append(instance)
                 if instance.is_firing:
-                    ringing.append(instance)
-            newest_first = in_order((-instance.since_ns, instance.key, instance) for instance in ringing)
-            self.ringing = [instance async for part in newest_first for _, _, instance in part]
+                    firing.append(instance)
+            newest_first = in_order((-instance.since_ns, instance.key, instance) for instance in firing)
+            self.firing = [instance async for part in newest_first for _, _, instance in part]
             self._by_series = by_series
             self._refreshed_s = time.monotonic()
 
@@ -166,16 +166,16 @@ class AlarmIndex:
         return [rule for rule in rules if not (rule.is_on_text or rule.is_on_count)]
 
 
-async def ringing_alarms(request: Request) -> RingingAlarms:
+async def firing_alarms(request: Request) -> FiringAlarms:
     """Answer GET /api/v1/ringing, which is also a part of Home."""
     node: AnyNode = request.app.state.node
     index: AlarmIndex = request.app.state.alarms
     await index.refresh()
-    return RingingAlarms(
-        ringing_count=len(index.ringing),
+    return FiringAlarms(
+        ringing_count=len(index.firing),
         ringing=[
-            (message_json(alarm_message(instance.rule)), await _ringing(node, instance))
-            async for instance in yielding(index.ringing[:SHOWN_MAX])
+            (message_json(alarm_message(instance.rule)), await _firing_series(node, instance))
+            async for instance in yielding(index.firing[:SHOWN_MAX])
         ],
         targets=[message_json(target) for target in AlarmListing(node.state, node.elapsed_ns()).targets()],
         may_mute=request.app.state.sessions.may_mute(request),
@@ -217,20 +217,20 @@ async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> S
         warning=listed.warning,
         is_silent=listed.is_silent,
         is_blind=listed.is_blind,
-        ringing_count=len(listed.ringing),
+        ringing_count=len(listed.firing),
         ringing=[
-            await _ringing(node, instance)
-            async for instance in listing.still_firing(listed.ringing[:SHOWN_MAX])
+            await _firing_series(node, instance)
+            async for instance in listing.still_firing(listed.firing[:SHOWN_MAX])
         ],
         muted_series=[message_json(one) async for one in listing.muted_series(listed.muted[:SHOWN_MAX])],
     )
 
 
-async def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
+async def _firing_series(node: AnyNode, instance: AlarmInstance) -> FiringSeries:
     wording = Wordings(node.state).of_instance(instance)
     value = node.state.alarms.value_of(instance, node.elapsed_ns())
     silence = None if instance.rule.is_silence else await certain_silence(node, *instance.key[1:])
-    return RingingSeries(
+    return FiringSeries(
         *instance.key[1:],
         wording=_wording(instance.rule, wording),
         value=None if value is None or isinstance(value, str) else as_json_number(value),

@@ -25,7 +25,7 @@ from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MIN, WEEK_NS
 from appliance.tsdb.series.row import Series
 from appliance.util.probe_errors import PROBES
-from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
+from appliance.web.views.alarms import AlarmIndex, FiringAlarms, firing_alarms
 from appliance.web.views.catalog import Catalogs, Section, SeriesCatalog, Tiles, section_of
 from appliance.web.views.curves import AHEAD_NS, Curves
 from appliance.web.views.device_changes import (
@@ -118,7 +118,7 @@ class HomeAnswer(Struct):
     """The cluster's pins, then the series that the request names."""
 
     more_pinned_count: int
-    alarms: RingingAlarms
+    alarms: FiringAlarms
     views: list[str]
     """The names of the saved views that stand on Home."""
 
@@ -201,7 +201,7 @@ async def get_home(request: Request) -> HomeAnswer:
         next_offset=next_offset,
         pinned=await page.rows(pinned),
         more_pinned_count=max(len(catalog.pinned) - PINNED_MAX, 0),
-        alarms=await ringing_alarms(request),
+        alarms=await firing_alarms(request),
         views=sorted((name for name, view in views.items() if view.on_home), key=str.casefold),
     )
 

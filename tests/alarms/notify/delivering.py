@@ -34,13 +34,13 @@ def make_tls(folder: Path) -> Tls:
 
 
 def alarm_message(
-    kind: str, url: str, subject: str = "Freezer", *, count: int = 1, ringing: bool = True
+    kind: str, url: str, subject: str = "Freezer", *, count: int = 1, firing: bool = True
 ) -> Message:
     """Return a message of `count` events whose series have this display name."""
     check_url(url, kind)
     rule = command_pb2.AlarmRule(name="warm", condition=command_pb2.AlarmRule.ABOVE, limit=-10)
     events = tuple(
-        command_pb2.AlarmEvent(id=number, rule=rule, sensor="s", metric="t", ringing=ringing, value=-7)
+        command_pb2.AlarmEvent(id=number, rule=rule, sensor="s", metric="t", ringing=firing, value=-7)
         for number in range(1, count + 1)
     )
     wordings = {event.id: Wording(subject, "°C") for event in events}

@@ -27,7 +27,7 @@ PUSHOVER = f"https://api.pushover.net/1/messages.json?token={'k' * 30}&user={'u'
     ],
 )
 def test_ntfy_gets_the_priority_of_its_url_only_for_bad_news(query: str, firing: str, over: str) -> None:
-    messages = [alarm_message("ntfy", NTFY + query, ringing=ringing) for ringing in (True, False)]
+    messages = [alarm_message("ntfy", NTFY + query, firing=firing) for firing in (True, False)]
     assert [body_of(message).headers["Priority"] for message in messages] == [firing, over]
 
 
@@ -38,15 +38,15 @@ def test_a_stored_url_with_an_unknown_priority_still_notifies() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "ringing", "expected"),
+    ("query", "firing", "expected"),
     [
         ("&priority=2", True, ("2", "60", "10800")),
         ("&priority=2&retry=30&expire=600", True, ("2", "30", "600")),
         ("&priority=2&retry=30&expire=10800", False, ("0", None, None)),
     ],
 )
-def test_pushover_repeats_only_bad_news(query: str, ringing: bool, expected: tuple[str | None, ...]) -> None:
-    _, body = push_request(alarm_message("pushover", PUSHOVER + query, ringing=ringing))
+def test_pushover_repeats_only_bad_news(query: str, firing: bool, expected: tuple[str | None, ...]) -> None:
+    _, body = push_request(alarm_message("pushover", PUSHOVER + query, firing=firing))
     fields = dict(parse_qsl(body.content.decode()))
     assert tuple(map(fields.get, ("priority", "retry", "expire"))) == expected
 

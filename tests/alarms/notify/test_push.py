@@ -145,6 +145,6 @@ def test_text_is_cut_at_the_limit_of_the_service(kind: str, field: str, units_ma
 )
 def test_an_end_is_never_louder_than_a_beginning(kind: str, more: str, priorities: list[int]) -> None:
     messages = [
-        alarm_message(kind, f"https://{HOST}{PATHS[kind]}{more}", ringing=one) for one in (True, False)
+        alarm_message(kind, f"https://{HOST}{PATHS[kind]}{more}", firing=one) for one in (True, False)
     ]
     assert [int(sent(message)["priority"]) for message in messages] == priorities

@@ -15,11 +15,11 @@ from raftberry.internal.v1 import command_pb2
 Rule = command_pb2.AlarmRule
 
 
-def message(kind: str, *sensors: str, alarm: str = "freezer", ringing: bool = True) -> Message:
+def message(kind: str, *sensors: str, alarm: str = "freezer", firing: bool = True) -> Message:
     rule = Rule(name=alarm, condition=Rule.ABOVE, limit=-10, for_nano=600 * 10**9)
     events = tuple(
         command_pb2.AlarmEvent(
-            id=4711 + number, rule=rule, sensor=sensor, metric="temperature", ringing=ringing, value=-7.2, unit="°C",
+            id=4711 + number, rule=rule, sensor=sensor, metric="temperature", ringing=firing, value=-7.2, unit="°C",
             time_unix_nano=1_797_624_600 * 10**9,
         )
         for number, sensor in enumerate(sensors)
@@ -70,19 +70,19 @@ def test_ntfy_takes_text_and_headers() -> None:
     assert title.isascii()
     assert base64.b64decode(title.removeprefix("=?UTF-8?B?").removesuffix("?=")).decode() == "Gefrierschränke"
     assert (body.headers["Priority"], body.headers["Tags"]) == ("4", "rotating_light")
-    assert body_of(message("ntfy", "freezer", ringing=False)).headers["Priority"] == "3"
+    assert body_of(message("ntfy", "freezer", firing=False)).headers["Priority"] == "3"
 
 
 def changed(kind: str, *sensors: str) -> Message:
     """Return the ends of alarms, of which an edit has withdrawn the first."""
-    ended = message(kind, *sensors, ringing=False)
+    ended = message(kind, *sensors, firing=False)
     ended.events[0].withdrawal = True
     return ended
 
 
 @pytest.mark.parametrize("sensors", [["freezer"], ["freezer", "fridge"]])
 def test_a_changed_alarm_does_not_look_like_a_recovery(sensors) -> None:
-    assert body_of(message("ntfy", *sensors, ringing=False)).headers["Tags"] == "white_check_mark"
+    assert body_of(message("ntfy", *sensors, firing=False)).headers["Tags"] == "white_check_mark"
     body = body_of(changed("ntfy", *sensors))
     assert (body.headers["Priority"], body.headers["Tags"]) == ("3", "pencil2")
     assert body.content.startswith(b"freezer temperature: the alarm was changed and is evaluated again")

@@ -18,8 +18,8 @@ from appliance.state.alarms.rules import Target
 
 def send(sequence: str, answer: Callable[[socket.socket], None]) -> Delivery:
     """Send a note to a receiver that reads it and answers. Return the result of the delivery."""
-    told: list[Delivery] = []
-    is_told = threading.Event()
+    deliveries: list[Delivery] = []
+    is_delivered = threading.Event()
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -37,13 +37,13 @@ def send(sequence: str, answer: Callable[[socket.socket], None]) -> Delivery:
         target = Target("dark", "ntfy", f"http://ntfy.example:{server.getsockname()[1]}/home")
 
         def done(delivery: Delivery) -> None:
-            told.append(delivery)
-            is_told.set()
+            deliveries.append(delivery)
+            is_delivered.set()
 
         sender.send(Message(target, note="note", sequence=sequence), lambda: True, done)
-        assert is_told.wait(30)
+        assert is_delivered.wait(30)
         thread.join()
-    return told[0]
+    return deliveries[0]
 
 
 def in_pieces(content: bytes) -> Callable[[socket.socket], None]:

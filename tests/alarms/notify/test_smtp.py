@@ -187,7 +187,7 @@ def test_a_wrong_password_is_permanent_and_is_not_repeated_in_the_reason(tls: Tl
 
 
 @pytest.mark.parametrize(("answer", "is_permanent"), [("550 unknown", True), ("451 later", False)])
-def test_a_refused_recipient_keeps_no_other_from_being_told(
+def test_a_refused_recipient_keeps_no_other_from_being_notified(
     tls: Tls, answer: str, *, is_permanent: bool
 ) -> None:
     with mail_server(tls) as mailbox:

@@ -150,18 +150,18 @@ def test_a_value_is_rounded_as_on_the_page_but_never_onto_its_limit(value, wordi
 @pytest.mark.parametrize(
     ("value", "unit"), [(-127, "°C"), (-126.5, "°C"), (85, "°C"), (-196.6, "°F"), (185, "°F"), (-127, "")]
 )
-@pytest.mark.parametrize("ringing", [True, False])
+@pytest.mark.parametrize("firing", [True, False])
 def test_the_error_value_of_a_probe_is_named_and_is_no_all_clear(
-    value: float, unit: str, ringing: bool
+    value: float, unit: str, firing: bool
 ) -> None:
-    event = freezer(value=value, unit=unit, ringing=ringing)
+    event = freezer(value=value, unit=unit, ringing=firing)
     text = sentence(event)
     assert "what a probe sends when it fails" in text
     assert "range correction" in text
     assert "is back" not in text
-    assert ("may still be" in text) is not (ringing and value > event.rule.limit)
+    assert ("may still be" in text) is not (firing and value > event.rule.limit)
     assert should_alert(Message(PHONE, (event,)))
-    assert is_firing(Message(PHONE, (event,))) is ringing
+    assert is_firing(Message(PHONE, (event,))) is firing
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ def test_the_error_value_of_a_probe_is_named_and_is_no_all_clear(
         (-127, True, "reads -127 °C, but may still be above -10 °C"),
     ],
 )
-def test_a_ringing_alarm_compares_a_probes_error_value_truly(value, reminder, expected):
+def test_a_firing_alarm_compares_a_probes_error_value_truly(value, reminder, expected):
     assert f"temperature {expected}. That value is" in sentence(freezer(value=value, reminder=reminder))
 
 

@@ -38,7 +38,7 @@ async def heat(api: Api, some_series: list[tuple[str, str]]) -> None:
     await api.node.wait()
 
 
-async def ringing(api: Api, *, muted: bool) -> set[tuple[str, str, str]]:
+async def firing(api: Api, *, muted: bool) -> set[tuple[str, str, str]]:
     listed = (await api.call(LIST_ALARMS)).alarms
     return {
         (state.alarm.name, one.sensor, one.metric)
@@ -53,13 +53,13 @@ async def ringing(api: Api, *, muted: bool) -> set[tuple[str, str, str]]:
 async def test_a_mute_covers_only_what_it_names(api: Api, scope, expected, for_nano: int) -> None:
     await heat(api, SERIES)
     await api.call(MUTE_ALARM, **scope, for_nano=for_nano)
-    assert (await ringing(api, muted=True), await ringing(api, muted=False)) == (expected, ALL - expected)
+    assert (await firing(api, muted=True), await firing(api, muted=False)) == (expected, ALL - expected)
 
 
 @pytest.mark.parametrize(
     ("scope", "silenced"), [(ONE_SERIES, set()), ({"name": "warm"}, OF_ITS_ALARM - {ONE})]
 )
-async def test_only_the_mute_of_a_whole_alarm_covers_series_that_ring_later(
+async def test_only_the_mute_of_a_whole_alarm_covers_series_that_fire_later(
     api: Api, scope, silenced
 ) -> None:
     await heat(api, SERIES[:1])
@@ -77,11 +77,11 @@ async def test_the_end_of_a_mute_covers_only_what_it_names(api: Api, scope, expe
         await api.call(MUTE_ALARM, name=name, for_nano=HOUR_NS)
     await api.call(MUTE_ALARM, **scope, unmute=True)
     await heat(api, SERIES[-1:])
-    assert await ringing(api, muted=False) == expected
+    assert await firing(api, muted=False) == expected
 
 
 async def test_a_deletion_ends_only_the_alarms_that_it_names(api: Api) -> None:
     await heat(api, SERIES)
     await api.call(DELETE_SERIES, sensor="attic", metric="air")
     await api.call(DELETE_ALARM, name="warm")
-    assert await ringing(api, muted=False) == {("hot", *series) for series in SERIES[1:]}
+    assert await firing(api, muted=False) == {("hot", *series) for series in SERIES[1:]}

@@ -13,7 +13,7 @@ import pytest
 from appliance.node.reads import device_series, liveness
 from appliance.node.status import silent_values
 from appliance.replication.status import Problem
-from appliance.state.alarms.operations import note_silences_told, set_alarm, set_alarm_target
+from appliance.state.alarms.operations import note_silences_notified, set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from raftberry.internal.v1.command_pb2 import Operation
@@ -140,7 +140,7 @@ async def test_a_silence_that_an_older_version_announced_ends_only_with_a_readin
     async with memory_node() as node:
         await watch_dead(node)
         await node.store("freezer", "t", {NOW_NS - HOUR_NS: -18.0})
-        await node.commit(note_silences_told([("thaw", "freezer", "t")], PHONE.name, is_silent=True))
+        await node.commit(note_silences_notified([("thaw", "freezer", "t")], PHONE.name, is_silent=True))
         assert await notes([node]) == []
         await node.store("freezer", "t", {NOW_NS: -18.0})
         assert await notes([node]) == ["Alarm thaw can ring again: freezer T is back"]

@@ -196,7 +196,7 @@ def test_the_time_goes_on_after_the_stamps_of_a_spool(home: Cluster, lead_ns: in
     assert errors_s(home) == [lead_ns // SECOND_NS * is_followed] * 3
 
 
-def test_targets_are_told_of_a_wrong_clock_and_of_its_end(home: Cluster) -> None:
+def test_targets_are_notified_of_a_wrong_clock_and_of_its_end(home: Cluster) -> None:
     submit(home, set_alarm_target(PHONE))
     set_clocks(home, 0, 0, -3 * DAY_S, synchronized=(1,))
     home.run_for(110 * SECOND_MS)
@@ -214,7 +214,7 @@ def test_targets_are_told_of_a_wrong_clock_and_of_its_end(home: Cluster) -> None
     ]
 
 
-def test_targets_are_told_once_that_no_clock_is_synchronised(home: Cluster) -> None:
+def test_targets_are_notified_once_that_no_clock_is_synchronised(home: Cluster) -> None:
     submit(home, set_alarm_target(PHONE))
     cut_power(home, *[-3 * DAY_S] * 3)
     home.elect(MINUTE_MS)

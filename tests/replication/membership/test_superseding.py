@@ -68,7 +68,7 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
 
 
 @pytest.mark.slow
-def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_told() -> None:
+def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_notified() -> None:
     with cluster(consensus=RARE_HEARTBEATS) as made:
         made.elect(LONG_MS)
         submit(made, set_alarm_target(PHONE))

@@ -29,7 +29,7 @@ class EscalationReference:
         """The end of the firing alarm's mute. It stays until the reminder that follows it."""
 
         self._timed_until_ns = {"rule": 0, "series": 0}
-        self._told: tuple[str, ...] = ()
+        self._notified: tuple[str, ...] = ()
         self._is_escalated = False
 
     @property
@@ -44,7 +44,7 @@ class EscalationReference:
         if mute.unmute:
             timed.update(series=0, rule=timed["rule"] if mute.sensor else 0)
             if self.muted_until_ns:
-                self.muted_until_ns = 0 if self._told else now_ns
+                self.muted_until_ns = 0 if self._notified else now_ns
             return
         if mute.for_nano:
             timed["series" if mute.sensor else "rule"] = now_ns + mute.for_nano
@@ -61,12 +61,12 @@ class EscalationReference:
             self.addressed.append(Addressed(()))
         until_ns = max(self._timed_until_ns.values())
         self.muted_until_ns = until_ns if until_ns > now_ns else 0
-        self._told = () if self.muted_until_ns else self._reached()
-        self.addressed.append(Addressed(self._told))
+        self._notified = () if self.muted_until_ns else self._reached()
+        self.addressed.append(Addressed(self._notified))
 
     def end(self) -> None:
-        self.addressed.append(Addressed(self._told))
-        self.began_ns, self.muted_until_ns, self._told, self._is_escalated = None, 0, (), False
+        self.addressed.append(Addressed(self._notified))
+        self.began_ns, self.muted_until_ns, self._notified, self._is_escalated = None, 0, (), False
 
     def remind(self, now_ns: int) -> bool:
         """Take a turn of the firing alarm, and return whether it makes an event."""
@@ -75,8 +75,8 @@ class EscalationReference:
         if not (has_mute_ended or escalates):
             return False
         self._is_escalated |= escalates
-        self.muted_until_ns, self._told = 0, self._reached()
-        self.addressed.append(Addressed(self._told if has_mute_ended else RELAY.then, escalates))
+        self.muted_until_ns, self._notified = 0, self._reached()
+        self.addressed.append(Addressed(self._notified if has_mute_ended else RELAY.then, escalates))
         return True
 
     def _reached(self) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from msgspec import Struct
 from appliance.limits import ALARM_TIME_MAX_NS, CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.roll_ups import ROLL_UP_DELAY_NS
 from appliance.state.alarms.instances import end_after_ns
-from appliance.state.alarms.node_problems import NODES_ALARM, TOLD
+from appliance.state.alarms.node_problems import NODES_ALARM, NOTIFIED
 from appliance.state.alarms.rules import Rule
 from appliance.state.operations import decode_columns
 from appliance.tsdb.encoding.series_keys import names_of
@@ -81,7 +81,7 @@ class AlarmReference:
         self.elapsed_ns = 0
         self.counts: Counter[str] = Counter()
         self.watched: dict[str, Watched] = {}
-        self._told_ns: dict[str, int] = {}
+        self._notified_ns: dict[str, int] = {}
         """When each alarm last began or reminded."""
 
         self._hot_for_ns = 0
@@ -96,7 +96,7 @@ class AlarmReference:
         """The firing alarms that were over by their readings' own times, and have been bad again since."""
 
         self.is_held = False
-        """Whether SIESTA rings, and began in its quiet hours without a message since."""
+        """Whether SIESTA fires, and began in its quiet hours without a message since."""
 
         self.escalation = EscalationReference()
         self._meter = MeterReference(COUNT.within_ns)
@@ -143,7 +143,7 @@ class AlarmReference:
         watched = self.watched.get(rule.name)
         if not rule.repeat_ns or watched is None or not (watched.is_firing and watched.is_bad):
             return None
-        return self._told_ns[rule.name]
+        return self._notified_ns[rule.name]
 
     def _apply(self, operation: command_pb2.Operation, unix_ns: int) -> None:
         logged = self._numbers.take(operation)
@@ -171,7 +171,7 @@ class AlarmReference:
                 self.escalation.mute(operation.mute_alarm, self.elapsed_ns)
             case "delete_alarm":
                 del self.watched[operation.delete_alarm.name]
-            case "report_node" if not operation.report_node.problem.kind.startswith(TOLD):
+            case "report_node" if not operation.report_node.problem.kind.startswith(NOTIFIED):
                 report = operation.report_node
                 problem = report.problem.node, report.problem.kind
                 if report.ringing is not (problem in self._problems):
@@ -290,7 +290,7 @@ class AlarmReference:
             self._events.append(Event(rule.name, True, value))
 
     def _note_turn(self, rule: Rule, *, is_firing: bool) -> None:
-        self._told_ns[rule.name] = self.elapsed_ns
+        self._notified_ns[rule.name] = self.elapsed_ns
         self._ended.discard(rule.name)
         if rule is HOT and is_firing:
             self._credit_ns = 0
@@ -333,7 +333,7 @@ class AlarmReference:
         is_due = since_ns is not None and self.elapsed_ns - since_ns >= rule.repeat_ns
         if turn.ringing and (is_released or is_due):
             self.is_held &= not is_released
-            self._told_ns[rule.name] = self.elapsed_ns
+            self._notified_ns[rule.name] = self.elapsed_ns
             self._events.append(Event(turn.alarm, True, is_reminder=not is_released, is_delayed=is_released))
         if watched.is_firing is turn.ringing:
             return
@@ -341,7 +341,7 @@ class AlarmReference:
             return
         early_ns = watched.since_ns + rule.for_ns - self.elapsed_ns
         if turn.ringing and early_ns > 0:
-            raise CheckFailed("alarm_in_time", f"{turn.alarm} rings {early_ns:,} ns early")
+            raise CheckFailed("alarm_in_time", f"{turn.alarm} fires {early_ns:,} ns early")
         self._note_turn(rule, is_firing=turn.ringing)
         watched.is_firing = turn.ringing
         watched.is_bad = turn.ringing

@@ -36,7 +36,7 @@ def history(home: Home) -> list[str]:
     return [sentence(event) for event in home.state.alarms.events.by_id.values()]
 
 
-def test_a_bad_value_amid_good_ones_rings_with_that_value_and_ends_after_a_good_minute() -> None:
+def test_a_bad_value_amid_good_ones_fires_with_that_value_and_ends_after_a_good_minute() -> None:
     home = Home(LOW)
     send(home, volts(230, 0, 231, 5, 232))
     assert history(home) == ["mains volts is 0, below 200"]
@@ -45,7 +45,7 @@ def test_a_bad_value_amid_good_ones_rings_with_that_value_and_ends_after_a_good_
     assert list(map(sentence, home.wait(1))) == ["mains volts is back at 232"]
 
 
-def test_a_short_dip_in_writes_of_their_own_rings() -> None:
+def test_a_short_dip_in_writes_of_their_own_fires() -> None:
     home = Home(LOW)
     home.commit(*(write([one.time], [float(one.value)], "mains", "volts") for one in volts(230, 0, 231)))
     home.wait(SECOND)
@@ -72,7 +72,7 @@ def test_a_good_value_amid_bad_ones_starts_the_delay_anew() -> None:
     assert len(home.wait(1)) == 1
 
 
-def test_late_and_future_readings_and_nan_of_a_batch_ring_nothing() -> None:
+def test_late_and_future_readings_and_nan_of_a_batch_fire_nothing() -> None:
     home = Home(LOW)
     send(home, volts(230, math.nan) + volts(0, first=NOW) + volts(0, first=YEAR_2036))
     assert history(home) == []
@@ -89,7 +89,7 @@ def test_a_value_behind_a_newer_nan_is_late_and_no_sign_of_life() -> None:
     assert len(home.wait(SECOND)) == 1
 
 
-def test_more_alarms_at_once_than_the_history_holds_all_ring(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_alarms_at_once_than_the_history_holds_all_fire(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ALARM_EVENTS_MAX", 2)
     home = Home(LOW)
     send(home, [one for sensor in "abcde" for one in volts(0, sensor=sensor)])

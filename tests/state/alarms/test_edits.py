@@ -1,4 +1,4 @@
-"""An alarm that is replaced or deleted while it rings or is muted."""
+"""An alarm that is replaced or deleted while it fires or is muted."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tests.state.alarms.home import FREEZER, MINUTE, PHONE, SILENT, Home
 WARM = replace(FREEZER, for_ns=0)
 
 
-def ringing_home() -> Home:
+def firing_home() -> Home:
     home = Home(WARM)
     home.commit(set_alarm_target(Target("broker", "mqtt", "mqtt:home/alarms")))
     home.read(-5.0)
     return home
 
 
-def told(home: Home) -> list[tuple[bool, list[str]]]:
+def notifications(home: Home) -> list[tuple[bool, list[str]]]:
     """Return the events after the first one that have messages."""
     home.wait(0)
     events = list(home.state.alarms.events.by_id.values())[1:]
@@ -38,9 +38,9 @@ def test_a_muted_alarm_that_gets_a_longer_time_waits_for_it(rule) -> None:
     longer = replace(rule, for_ns=24 * 60 * MINUTE)
     home.commit(mute_alarm(rule.name, for_ns=60 * MINUTE), set_alarm(longer))
     home.wait(23 * 60 * MINUTE)
-    assert told(home) == [(False, ["phone"])]
+    assert notifications(home) == [(False, ["phone"])]
     home.wait(60 * MINUTE)
-    assert told(home)[1:] == [(True, ["phone"])]
+    assert notifications(home)[1:] == [(True, ["phone"])]
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_a_muted_alarm_that_gets_a_longer_time_waits_for_it(rule) -> None:
         ({"for_ns": 15 * MINUTE + 1}, -5.0, "running"),
     ],
 )
-def test_a_muted_alarm_rings_on_after_an_edit_and_those_who_heard_of_it_hear_of_its_end(
+def test_a_muted_alarm_fires_on_after_an_edit_and_those_who_heard_of_it_hear_of_its_end(
     changes, value, state
 ) -> None:
     home = Home(FREEZER)
@@ -66,7 +66,7 @@ def test_a_muted_alarm_rings_on_after_an_edit_and_those_who_heard_of_it_hear_of_
     assert home.state.alarms.state_counts(home.state.elapsed_ns) == {state: 1}
     home.read(-20.0)
     home.wait(15 * MINUTE)
-    assert told(home) == [(False, ["phone"])]
+    assert notifications(home) == [(False, ["phone"])]
 
 
 def replacing(old, new):
@@ -82,10 +82,10 @@ def test_a_renamed_alarm_keeps_its_mute_and_its_place_at_the_limit(monkeypatch) 
     home.commit(mute_alarm("freezer"), replacing(WARM, replace(WARM, name="chest")))
     assert list(home.state.alarms.rules) == ["chest"]
     assert home.state.alarms.state_counts(home.state.elapsed_ns) == {"muted": 1}
-    assert told(home) == []
+    assert notifications(home) == []
     home.read(-20.0)
     home.wait(15 * MINUTE)
-    assert told(home) == [(False, ["phone"])]
+    assert notifications(home) == [(False, ["phone"])]
 
 
 @pytest.mark.parametrize(
@@ -109,11 +109,11 @@ def test_an_edit_that_keeps_the_condition_ends_the_alarm_only_at_the_old_level()
         home = Home(WARM, level=level)
         home.read(-5.0)
         home.commit(replacing(WARM, replace(WARM, name="chest")))
-        assert told(home) == expected
+        assert notifications(home) == expected
 
 
-def test_an_escalated_alarm_stays_so_through_a_rename_and_tells_a_new_further_target() -> None:
-    home = ringing_home()
+def test_an_escalated_alarm_stays_so_through_a_rename_and_notifies_a_new_further_target() -> None:
+    home = firing_home()
     home.commit(*(set_alarm_target(replace(PHONE, name=name)) for name in ("ben", "carl")))
     escalating = replace(WARM, to=("phone", "broker"), then=("ben",), after_ns=MINUTE)
     home.commit(set_alarm(escalating))
@@ -123,7 +123,7 @@ def test_an_escalated_alarm_stays_so_through_a_rename_and_tells_a_new_further_ta
     home.read(-20.0)
     home.wait(MINUTE)
     everybody = ["phone", "broker", "ben", "carl"]
-    assert told(home) == [
+    assert notifications(home) == [
         (True, ["ben"]),
         (False, ["broker"]),
         (True, ["broker", "carl"]),

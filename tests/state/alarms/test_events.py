@@ -24,7 +24,7 @@ from tests.state.fakes import write
 WARM = replace(FREEZER, sensor="*", for_ns=0, repeat_ns=MINUTE)
 
 
-def ringing_home():
+def firing_home():
     home = Home(WARM)
     home.read(-5.0)
     return home
@@ -36,7 +36,7 @@ def newest(home):
 
 
 def test_a_reminder_has_the_mute_and_the_failure_of_the_one_that_it_replaces():
-    home = ringing_home()
+    home = firing_home()
     home.wait(MINUTE)
     assert not newest(home).muted
     home.commit(take_notices([(2, "phone")], 8, "refused"), mute_alarm(WARM.name, for_ns=MINUTE))
@@ -56,7 +56,7 @@ def test_a_reminder_has_the_mute_and_the_failure_of_the_one_that_it_replaces():
     ],
 )
 def test_a_message_keeps_its_last_failure_unless_it_was_sent(closing, outcome, failure):
-    home, message = ringing_home(), [(1, "phone")]
+    home, message = firing_home(), [(1, "phone")]
     home.commit(take_notices(message, 8, "refused"))
     home.commit(take_notices(message, 9), take_notices([(1, "other"), (2, "phone")], 1))
     home.commit(close_notices(message, **closing), take_notices(message, 1))
@@ -69,7 +69,7 @@ def test_a_message_keeps_its_last_failure_unless_it_was_sent(closing, outcome, f
     )
 
 
-def test_a_mute_for_a_time_outlasts_an_edit_for_series_that_ring_later():
+def test_a_mute_for_a_time_outlasts_an_edit_for_series_that_fire_later():
     home = Home(WARM)
     home.commit(mute_alarm(WARM.name, for_ns=10 * MINUTE))
     home.commit(set_alarm(replace(WARM, limit=-8.0)))
@@ -78,7 +78,7 @@ def test_a_mute_for_a_time_outlasts_an_edit_for_series_that_ring_later():
 
 
 def test_the_end_of_a_rule_is_an_event_only_if_a_broker_has_heard_of_its_alarm():
-    home = ringing_home()
+    home = firing_home()
     home.commit(
         set_alarm_target(Target("broker", "mqtt", "mqtt:alarms")), mute_alarm(WARM.name, for_ns=MINUTE)
     )
@@ -124,7 +124,7 @@ def test_a_turn_that_two_leaders_propose_has_one_event():
 
 
 def test_the_records_of_alarms_have_their_keys():
-    home = ringing_home()
+    home = firing_home()
     home.commit(
         report_node(("pi", "down"), "", is_firing=True, taker=1),
         write([YEAR_2036], [1.0], "s", "temperature"),

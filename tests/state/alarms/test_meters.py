@@ -47,7 +47,7 @@ class Meter(Home):
         ((0.1, 100.2, 200.1), None),
     ],
 )
-def test_a_meter_rings_above_its_limit_through_restarts_and_not_for_glitches(values, counted) -> None:
+def test_a_meter_fires_above_its_limit_through_restarts_and_not_for_glitches(values, counted) -> None:
     home = Meter(TAP)
     for value in values:
         home.shows(value)
@@ -68,7 +68,7 @@ def test_a_long_glitch_is_taken_back(false: float) -> None:
     assert counts[-8:] == list(range(2, 10))
 
 
-def test_zeros_all_night_do_not_ring_but_a_daily_counter_does() -> None:
+def test_zeros_all_night_do_not_fire_but_a_daily_counter_does() -> None:
     home = Meter(TAP)
     for value in [5000, *[0] * 6, 5001, *[0] * 6, 5002]:
         home.shows(value, every_ns=4 * HOUR)
@@ -103,7 +103,7 @@ def test_late_and_future_readings_count_nothing() -> None:
     assert home.history() == []
 
 
-def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None:
+def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_fire_early() -> None:
     home = Meter(replace(TAP, for_ns=2 * HOUR))
     home.shows(5000, 5300)
     turn = turn_alarms(home.state.alarms.instances.values(), LEADER)

@@ -1,4 +1,4 @@
-"""Reminders of ringing alarms, and the marks that the history keeps."""
+"""Reminders of firing alarms, and the marks that the history keeps."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ HOUR = 60 * MINUTE
 WARM = Rule("warm", "*", "temperature", Condition.ABOVE, -10.0, -10.0, repeat_ns=HOUR)
 
 
-def ringing_home(rule: Rule = WARM) -> Home:
+def firing_home(rule: Rule = WARM) -> Home:
     home = Home(rule)
     home.read(-5.0)
     return home
@@ -32,7 +32,7 @@ def reminded(home: Home, duration_ns: int) -> list[str]:
 
 
 def test_a_reminder_comes_once_in_each_interval_also_after_a_restart() -> None:
-    home = ringing_home()
+    home = firing_home()
     for _ in range(3):
         assert reminded(home, HOUR - 1) == []
         home.reopen()
@@ -40,20 +40,20 @@ def test_a_reminder_comes_once_in_each_interval_also_after_a_restart() -> None:
 
 
 def test_reminders_that_were_missed_do_not_come() -> None:
-    home = ringing_home()
+    home = firing_home()
     assert reminded(home, 10 * HOUR) == ["freezer"]
     assert reminded(home, HOUR - 1) == []
 
 
 def test_a_reminder_that_two_leaders_propose_comes_once() -> None:
-    home = ringing_home()
+    home = firing_home()
     turn = turn_alarms(home.state.alarms.instances.values(), LEADER)
     home.commit(turn, turn, elapsed_ns=HOUR)
     assert home.state.alarms.events.last_id == 2
 
 
 def test_a_muted_alarm_reminds_only_when_its_mute_ends() -> None:
-    home = ringing_home()
+    home = firing_home()
     home.commit(mute_alarm("warm", for_ns=5 * HOUR))
     assert reminded(home, 5 * HOUR - 1) == []
     assert reminded(home, 1) == ["freezer"]
@@ -65,7 +65,7 @@ def test_a_muted_alarm_reminds_only_when_its_mute_ends() -> None:
 
 
 def test_an_alarm_that_recovers_does_not_remind() -> None:
-    home = ringing_home()
+    home = firing_home()
     home.wait(HOUR - 1)
     home.read(-20.0)
     assert home.wait(MINUTE - 1) == []
@@ -93,7 +93,7 @@ def test_each_series_of_a_batch_keeps_its_own_time() -> None:
 
 
 def test_reminders_neither_fill_the_history_nor_pile_up() -> None:
-    home = ringing_home()
+    home = firing_home()
     events = home.state.alarms.events
     home.commit(close_notices([(1, "phone")]))
     home.wait(HOUR)
@@ -109,7 +109,7 @@ def test_reminders_neither_fill_the_history_nor_pile_up() -> None:
 
 def test_alarms_that_are_due_stay_due_until_they_have_turned() -> None:
     """An entry holds only so many turns, and it may be lost."""
-    home = ringing_home()
+    home = firing_home()
     schedule = home.state.alarms.schedule
     home.apply(elapsed_ns=HOUR)
     assert schedule.review(home.state.elapsed_ns, silences_from_ns=0).due
@@ -117,7 +117,7 @@ def test_alarms_that_are_due_stay_due_until_they_have_turned() -> None:
 
 
 def test_events_are_marked_as_muted_and_withdrawn() -> None:
-    home = ringing_home(replace(WARM, repeat_ns=0))
+    home = firing_home(replace(WARM, repeat_ns=0))
     home.wait(0)
     home.checkpoint()
     home.commit(mute_alarm("warm", for_ns=HOUR))
@@ -130,7 +130,7 @@ def test_events_are_marked_as_muted_and_withdrawn() -> None:
 
 
 def test_an_episode_has_the_events_from_a_beginning_to_an_end() -> None:
-    home = ringing_home()
+    home = firing_home()
     home.read(-5.0, "cellar")
     home.wait(HOUR)
     home.read(-20.0)

@@ -37,7 +37,7 @@ def refusal(applied: Applied) -> str:
     return str(result.error)
 
 
-def test_a_freezer_rings_after_ten_bad_minutes_and_ends_after_ten_good_ones() -> None:
+def test_a_freezer_fires_after_ten_bad_minutes_and_ends_after_ten_good_ones() -> None:
     home = Home(FREEZER)
     home.read(-18)
     assert home.wait(60 * MINUTE) == []
@@ -397,7 +397,7 @@ def test_silences_of_a_batch_are_renewed_together_and_still_stored_captured_and_
     assert states() == {(home.state.elapsed_ns, False)}
 
 
-def test_a_problem_of_a_node_is_told_once_to_targets_that_want_it_and_outlasts_a_restart() -> None:
+def test_a_problem_of_a_node_is_notified_once_to_targets_that_want_it_and_outlasts_a_restart() -> None:
     home = Home()
     home.commit(set_alarm_target(replace(PHONE, name="deaf", wants_node_problems=False)))
     for is_firing in (False, True, True, False, False):
@@ -405,8 +405,8 @@ def test_a_problem_of_a_node_is_told_once_to_targets_that_want_it_and_outlasts_a
         home.reopen()
         assert home.state.alarms.notified_names("phone") == ({NODES_ALARM} if is_firing else set())
     events = home.state.alarms.events.by_id.values()
-    told = [(one.ringing, *(notice.target for notice in one.notices)) for one in events]
-    assert told == [(True, "phone"), (False, "phone")]
+    notified = [(one.ringing, *(notice.target for notice in one.notices)) for one in events]
+    assert notified == [(True, "phone"), (False, "phone")]
 
 
 @pytest.mark.parametrize(

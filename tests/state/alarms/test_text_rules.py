@@ -55,7 +55,7 @@ def test_a_newer_number_with_the_same_names_is_another_value(numbers: tuple[floa
     assert door.history() == ['is "unavailable"', 'is 21.5, no longer "unavailable"']
 
 
-def test_a_batch_rings_an_alarm_once_beside_a_rule_with_a_longer_name() -> None:
+def test_a_batch_fires_an_alarm_once_beside_a_rule_with_a_longer_name() -> None:
     door = Door(
         Rule("wet", "door", "state", Condition.ABOVE), Rule("other", "cellar", "state", Condition.ABOVE)
     )

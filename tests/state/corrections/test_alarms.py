@@ -51,7 +51,7 @@ each_way = pytest.mark.parametrize("way", ["single", "batch", "named"])
 
 
 @each_way
-def test_a_warm_freezer_rings_although_its_probe_sends_nonsense(way: str) -> None:
+def test_a_warm_freezer_fires_although_its_probe_sends_nonsense(way: str) -> None:
     readings = [-5.0, -127.0] * 6
     plain, corrected = Probe(way, WARM, -18.0), Probe(way, WARM, -18.0, within("s", -40, 60))
     plain.sends(*readings)
@@ -79,7 +79,7 @@ def test_an_alarm_judges_the_converted_value(way: str) -> None:
 
 
 @each_way
-def test_the_step_to_a_new_meter_does_not_ring(way: str) -> None:
+def test_the_step_to_a_new_meter_does_not_fire(way: str) -> None:
     home = Probe(way, TAP, 100.0, new_meter("s", NOW + 3 * MINUTE))
     home.sends(250.0, 5000.0, 5050.0)
     assert home.history() == []

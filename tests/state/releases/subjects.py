@@ -158,14 +158,14 @@ def silences(node):
     values = dict.fromkeys([("a", "m"), ("a", "LWT"), ("b", "m"), ("b", "online")], (0.0, 0.0, 1.0, math.nan))
     values |= {("z2m", "availability"): (1.0,), ("b", "status"): (0,), ("a", "text"): ("t",)}
     will = {"client_id": "c", "message": {"topic": one("a/m", "b")}}
-    ringing = [instance for instance in node.state.alarms.instances.values() if instance.is_firing]
+    firing = [instance for instance in node.state.alarms.instances.values() if instance.is_firing]
     change = one({"set_will": will}, {"delete_will": "c"})
     return [
         *serve(node),
         *alarm_operations(node, {"quiet": silent, "still": silent}, ["a", "b", "z2m", "never"]),
         *[node.write(values)] * 14,
         *[node.change_broker([change], node.batch(values))] * 8,
-        end_silences(ringing[:1], 7),
+        end_silences(firing[:1], 7),
     ]
 
 

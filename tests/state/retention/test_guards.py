@@ -26,7 +26,7 @@ OTHER = Rule("a", "other", "m", Condition.ABOVE, 5, 5)
         (Rule("r", "s", "x", Condition.SILENT, for_ns=MINUTE), [1.0, 1.0], TIME_MAX),
     ],
 )
-def test_the_present_reading_stays_for_an_alarm_that_waits_rings_or_listens(rule, values, needed_from):
+def test_the_present_reading_stays_for_an_alarm_that_waits_fires_or_listens(rule, values, needed_from):
     home = Home(OTHER, rule)
     home.commit(write([NOW - 1, NOW, YEAR_2036], [*values, 1.0]))
     assert home.state.retention.droppable_before(home.the_series()) == needed_from

@@ -128,9 +128,9 @@ def watch_one_be_lost(cluster: Cluster, prometheus: Prometheus) -> None:
     wait_until("a failed call", lambda: prometheus.query('rate(raftberry_requests_total{code!="OK"}[1m])'))
     check_dashboard(prometheus)
     # Ignore the clock alert: a test machine's clock may not be synchronised.
-    ringing = {name for name, _ in prometheus.alerts()} - {"RaftberryClockNotSynchronized"}
-    print(f"alerts: {sorted(ringing) or 'none'}")
-    assert not ringing
+    firing = {name for name, _ in prometheus.alerts()} - {"RaftberryClockNotSynchronized"}
+    print(f"alerts: {sorted(firing) or 'none'}")
+    assert not firing
     lost = cluster.followers()[0]
     print(f"kill -9 of {lost.name} ({lost.web_address})")
     lost.kill()

@@ -165,7 +165,7 @@ class Walk:
         phone.wait_for_message("Freezer Temperature is -4 °C")
         phone.go("Alarms")
         expect(page.locator(".item").first).to_contain_text("Firing")
-        phone.shoot("ringing")
+        phone.shoot("firing")
         for machine in self._house.pis:
             shipped = (machine.root / "srv/raftberry/packaging/systemd/raftberry.toml").read_text()
             assert (machine.root / "etc/raftberry/raftberry.toml").read_text() == shipped

@@ -1,4 +1,4 @@
-// The card of an alarm: its rule in sentences, the series that ring, and the buttons to edit, test, mute and delete it.
+// The card of an alarm: its rule in sentences, the series that fire, and the buttons to edit, test, mute and delete it.
 
 import { call, get } from "../call.js";
 import * as format from "../format.js";
@@ -12,17 +12,17 @@ import { warningsOf } from "../ui/warnings.js";
 import { editAlarm, watchedText } from "./alarm-form.js";
 import { isPattern, TimeField, timeOf, timeValues } from "./fields.js";
 import { isSet, limitOf, numberText, timeText, unbroken } from "./numbers.js";
-import { badText, linkTo, MuteButton, silenceMark, sinceText, useFirstRinging } from "./ringing.js";
+import { badText, linkTo, MuteButton, silenceMark, sinceText, useFirstFiring } from "./firing.js";
 import { testTarget } from "./target-form.js";
 
-/** @import { AlarmsAnswer, Proto, RingingSeries, ShownAlarm } from "#api" */
+/** @import { AlarmsAnswer, FiringSeries, Proto, ShownAlarm } from "#api" */
 
 /** Return the word for an alarm's state, its look, and its place in the list. @param {ShownAlarm} shown */
-export function stateOf({ ringing, pending_count, muted_ms, watched_count, is_silent, is_blind }) {
-  const heard = ringing.filter(({ muted }) => !muted);
+export function stateOf({ ringing: firing, pending_count, muted_ms, watched_count, is_silent, is_blind }) {
+  const heard = firing.filter(({ muted }) => !muted);
   if (heard.some(({ phase }) => phase !== "recovering")) return { word: "Firing", look: "bad", rank: 0 };
   if (heard.length) return { word: "Recovering", look: "warn", rank: 1 };
-  if (ringing.length || muted_ms) return { word: "Muted", look: "", rank: 3, isMuted: true };
+  if (firing.length || muted_ms) return { word: "Muted", look: "", rank: 3, isMuted: true };
   if (pending_count) return { word: "Pending", look: "warn", rank: 2 };
   if (is_blind) return { word: "Cannot fire", look: "warn", rank: 2 };
   if (is_silent) return { word: "Sensor silent", look: "warn", rank: 2 };
@@ -34,15 +34,15 @@ export function AlarmCard({ shown, all, onChange }) {
   const { alarm, ringing_count: count } = shown;
   const { word, look, isMuted } = stateOf(shown);
   const [result, setResult] = useState({ text: "", isBad: false });
-  const ringing = useFirstRinging(shown.ringing, count);
+  const firing = useFirstFiring(shown.ringing, count);
   const targets = all.targets.map(({ name }) => name);
   // An owner mutes a single series with the alarm's own button.
   const mayMute = isOwner() ? count > 1 : all.may_mute;
-  /** @param {RingingSeries} series */
+  /** @param {FiringSeries} series */
   const line = (series) => html`<li key=${keyOf(series)}>
     <span>
       <a href=${linkTo(series)}>${series.wording.title}</a> <strong><bdi>${series.display_value}</bdi></strong>
-      <small>${ringingText(series)}</small>
+      <small>${firingText(series)}</small>
     </span>
     ${mayMute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} />`}
   </li>`;
@@ -57,7 +57,7 @@ export function AlarmCard({ shown, all, onChange }) {
       ${isOwner() && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} />`}
     </li>`;
   }
-  /** Send a test message to each target that the alarm would tell. */
+  /** Send a test message to each target that the alarm would notify. */
   async function test() {
     setResult({ text: "", isBad: false });
     const names = alarm.to.length ? [...alarm.to, ...alarm.then] : targets;
@@ -85,22 +85,22 @@ export function AlarmCard({ shown, all, onChange }) {
     <p>${ruleSentence(shown)}</p>
     <p class="hint">${detailSentences(shown, targets)}</p>
     <p class="hint warning">${shown.warning}</p>
-    <ul class="rings-now">${ringing.shown.map(line)}${shown.muted_series.map(mutedLine)}</ul>
-    ${ringing.more}
+    <ul class="firing-series">${firing.shown.map(line)}${shown.muted_series.map(mutedLine)}</ul>
+    ${firing.more}
     <p class=${classes("result", result.isBad && "error")} role="status">${result.text || null}</p>
     ${isOwner() && actions}
   </li>`;
 }
 
 /** @param {ShownAlarm} shown */
-function mute({ alarm: { name }, ringing }) {
+function mute({ alarm: { name }, ringing: firing }) {
   const usual_s = [3600, 8 * 3600, 86400, 7 * 86400];
   /** @param {Record<string, string>} values */
   const onSubmit = (values) => call("AlarmService/MuteAlarm", { name, for_nano: timeOf(values, "mute") });
-  const values = timeValues("mute", ringing.length ? "0" : `${usual_s[0] * 1e9}`);
+  const values = timeValues("mute", firing.length ? "0" : `${usual_s[0] * 1e9}`);
   return openDialog(html`<${FormDialog} title="Mute ${name}" submit="Mute" values=${values} onSubmit=${onSubmit}>
     <${TimeField} name="mute" label="Mute for" usual_s=${usual_s} least_s=${10}
-      none=${ringing.length && "Until it is over"}
+      none=${firing.length && "Until it is over"}
       hint="A muted alarm sends only its end, to those who were told that it fires. If it is still firing after that time, it notifies again." />
   <//>`);
 }
@@ -139,14 +139,14 @@ function ruleSentence({ alarm, wording }) {
 function detailSentences({ alarm, wording, watched_count: count, muted_ms }, targets) {
   const { until, quiet } = alarm;
   const unit = wording.unit && `\u00a0${wording.unit}`;
-  const told = alarm.to.length ? alarm.to : targets.filter((name) => !alarm.then.includes(name));
+  const notified = alarm.to.length ? alarm.to : targets.filter((name) => !alarm.then.includes(name));
   return [
     count > 1 && `${watchedText(alarm, count)}.`,
     until !== undefined && until !== limitOf(alarm) && `Good again at ${numberText(until)}${unit}.`,
     isSet(alarm.repeat_nano) && `Reminds every ${timeText(alarm.repeat_nano)}.`,
     quiet && `Quiet from ${quiet.start} to ${quiet.end} (${quiet.time_zone}).`,
     alarm.no_silence_notice && "Sends no notice of a silent sensor.",
-    told.length ? `Notifies ${format.list(told)}.` : `Notifies nobody${alarm.then.length ? " at first" : ""}.`,
+    notified.length ? `Notifies ${format.list(notified)}.` : `Notifies nobody${alarm.then.length ? " at first" : ""}.`,
     alarm.then.length &&
       `After ${timeText(alarm.after_nano)} without a mute, it notifies ${format.list(alarm.then)} too.`,
     muted_ms && `Muted for another ${format.duration(muted_ms / 1000)}.`,
@@ -155,8 +155,8 @@ function detailSentences({ alarm, wording, watched_count: count, muted_ms }, tar
     .join(" ");
 }
 
-/** @param {RingingSeries} series */
-function ringingText(series) {
+/** @param {FiringSeries} series */
+function firingText(series) {
   const silent = series.metric ? "" : "silent ";
   const state = series.phase === "recovering" ? "recovering " : silent;
   return `${state}${sinceText(series, live.now())}${series.muted ? ", muted" : ""}${silenceMark(series, live.now())}`;

@@ -1,4 +1,4 @@
-// The page Alarms: all alarms, ringing or quiet, the targets that are told of them, and their history.
+// The page Alarms: all alarms, firing or quiet, the targets that are notified of them, and their history.
 
 import { get } from "../call.js";
 import { compareNames } from "../format.js";

@@ -1,4 +1,4 @@
-// The fields of an alarm's form that say when it rings, and their way from an alarm and back to it.
+// The fields of an alarm's form that say when it fires, and their way from an alarm and back to it.
 
 import * as format from "../format.js";
 import { Checkbox, Field, Row, Select } from "../ui/forms.js";

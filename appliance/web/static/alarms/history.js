@@ -1,11 +1,11 @@
-// The history of alarms: one line for each time that a series rang, with who was told.
+// The history of alarms: one line for each time that a series fired, with who was notified.
 
 import { millisecondsOf } from "../call.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
 import { html, useState } from "../ui/preact.js";
 import { isSet, timeText, unbroken } from "./numbers.js";
-import { linkTo } from "./ringing.js";
+import { linkTo } from "./firing.js";
 
 /** @import { Proto } from "#api" */
 
@@ -29,22 +29,24 @@ export function History({ episodes }) {
 
 /** @param {Proto.AlarmEpisode} episode */
 function line(episode) {
-  const { alarm, ringing, text, end_text: ending, reminder_count: reminders, notices } = episode;
+  const { alarm, ringing: isFiring, text, end_text: ending, reminder_count: reminders, notices } = episode;
   const { begin, end, isOfReadings } = timesOf(episode);
-  const until = ringing ? live.now() : end;
+  const until = isFiring ? live.now() : end;
   const chart = linkTo(episode) + (episode.metric && begin && until ? spanAround(begin, until, isOfReadings) : "");
   const hasChart = alarm !== NODES && Boolean(episode.metric);
-  const told = notices.map((each) => html`<span class=${each.failure ? "error" : null}>${noticeText(each)} </span>`);
-  return html`<li key=${[alarm, episode.sensor, episode.metric, begin].join("\n")} class=${ringing ? "bad" : null}>
+  const notified = notices.map(
+    (each) => html`<span class=${each.failure ? "error" : null}>${noticeText(each)} </span>`,
+  );
+  return html`<li key=${[alarm, episode.sensor, episode.metric, begin].join("\n")} class=${isFiring ? "bad" : null}>
     <div>
       ${alarm === NODES ? html`<a href="#/cluster">Nodes</a>` : html`<a href=${chart}>${alarm}</a>`}
-      <span class="muted">${episodeTime({ begin, end, isOfReadings }, ringing)}</span>
+      <span class="muted">${episodeTime({ begin, end, isOfReadings }, isFiring)}</span>
     </div>
     <p>${hasChart && begin ? "When it fired: " : ""}${unbroken(text)}</p>
     ${ending && ending !== text && html`<p class="muted">${unbroken(ending)}</p>`}
     <p class="hint">
       ${otherTime(episode, isOfReadings)}
-      ${told.length ? told : "Nobody was notified. "}
+      ${notified.length ? notified : "Nobody was notified. "}
       ${reminders > 0 && `${format.counted(reminders, "reminder")}. `}
       ${episode.quiet && "Began in quiet hours. "}
       ${isSet(episode.escalated_unix_nano) && `Escalated ${format.when(millisecondsOf(episode.escalated_unix_nano))}. `}
@@ -87,11 +89,11 @@ function spanAround(begin, end, isExact) {
 
 /**
  * Return when an episode began, and for how long its readings were bad, or else its alarm fired.
- * @param {ReturnType<typeof timesOf>} times @param {boolean} isRinging
+ * @param {ReturnType<typeof timesOf>} times @param {boolean} isFiring
  */
-function episodeTime({ begin, end, isOfReadings }, isRinging) {
+function episodeTime({ begin, end, isOfReadings }, isFiring) {
   if (!begin) return end ? `Ended ${format.when(end)}` : "Earlier";
-  if (isRinging) return `Since ${format.when(begin)}`;
+  if (isFiring) return `Since ${format.when(begin)}`;
   if (!end) return format.when(begin);
   const length_ms = Math.round(Math.max(end - begin, 0));
   const length = length_ms < 1000 ? `${length_ms} ms` : format.duration(Math.round(length_ms / 1000));

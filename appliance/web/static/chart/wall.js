@@ -1,6 +1,6 @@
 // The page for a display on the wall: one saved view that fills the screen, and stays for weeks.
 
-import { useRinging } from "../alarms/ringing.js";
+import { useFiring } from "../alarms/firing.js";
 import { AlarmBox } from "../home/alarm-box.js";
 import { live } from "../live.js";
 import { session } from "../session.js";
@@ -16,7 +16,7 @@ const FIT_EVERY_MS = 1000;
 const keepScreenOn = () => (document.hidden ? undefined : navigator.wakeLock?.request("screen").catch(() => {}));
 
 function WallAlarms() {
-  const { answer, reload } = useRinging();
+  const { answer, reload } = useFiring();
   // On a wall, only a login that was made for it mutes, and not an owner's that was left there.
   const may_mute = answer?.may_mute && session.role === "read-only";
   return html`<${AlarmBox} answer=${answer && { ...answer, may_mute }} now=${live.now()} onChange=${reload} />`;

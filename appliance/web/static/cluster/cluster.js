@@ -112,7 +112,7 @@ function Problems({ receivers }) {
   </div>`;
   const allClear = html`<strong>${receivers ? "No problems" : "The nodes are working"}</strong>
     ${!isOwner() && html`<div class="muted">Only the owner sees whether readings are being forwarded.</div>`}`;
-  return html`<section class=${found.length ? "card alarms ring" : "card alarms"} aria-label="Problems" role="status">
+  return html`<section class=${found.length ? "card alarms has-problems" : "card alarms"} aria-label="Problems" role="status">
     ${found.length ? list : allClear}
     ${hints.map((problem) => html`<div class="muted"><${ProblemText} problem=${problem} /></div>`)}
   </section>`;

@@ -1,28 +1,20 @@
-// The alarms that ring, on top of Home: what, since when, and a button that mutes.
+// The alarms that fire, on top of Home: what, since when, and a button that mutes.
 
 import { limitOf, unbroken } from "../alarms/numbers.js";
-import {
-  badText,
-  linkTo,
-  MuteButton,
-  RINGING_SHOWN,
-  silenceMark,
-  sinceText,
-  useFirstRinging,
-} from "../alarms/ringing.js";
+import { badText, linkTo, MuteButton, FIRING_SHOWN, silenceMark, sinceText, useFirstFiring } from "../alarms/firing.js";
 import { distinct, TYPED_DIGITS } from "../digits.js";
 import * as format from "../format.js";
 import { keyOf } from "../series.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 
-/** @import { Proto, RingingAlarms, RingingSeries } from "#api" */
+/** @import { FiringAlarms, FiringSeries, Proto } from "#api" */
 
-/** @param {[Proto.Alarm, RingingSeries]} ringing */
-const ringingKey = ([{ name }, { sensor, metric }]) => `${name}\n${sensor}\n${metric}`;
+/** @param {[Proto.Alarm, FiringSeries]} firing */
+const firingKey = ([{ name }, { sensor, metric }]) => `${name}\n${sensor}\n${metric}`;
 
-/** @param {Proto.Alarm} alarm @param {RingingSeries} series @param {number} now */
-function ringingSentence(alarm, series, now) {
+/** @param {Proto.Alarm} alarm @param {FiringSeries} series @param {number} now */
+function firingSentence(alarm, series, now) {
   const { phase, wording } = series;
   const since = sinceText(series, now);
   if (phase === "never_heard") return `has no readings, watched ${since}`;
@@ -37,12 +29,12 @@ function ringingSentence(alarm, series, now) {
   return phase === "was_bad" ? `not good ${since}, after being ${bad}` : `${bad} ${since}`;
 }
 
-/** @param {{ answer?: RingingAlarms, now: number, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
+/** @param {{ answer?: FiringAlarms, now: number, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
 export function AlarmBox({ answer, now, onChange }) {
   const [error, setError] = useState("");
-  const { shown, more } = useFirstRinging(answer?.ringing ?? [], answer?.ringing_count ?? 0);
+  const { shown, more } = useFirstFiring(answer?.ringing ?? [], answer?.ringing_count ?? 0);
   const failing = answer?.targets.filter(({ failure }) => failure).map(({ name }) => `“${name}”`) ?? [];
-  /** @param {[Proto.Alarm, RingingSeries]} ringing */
+  /** @param {[Proto.Alarm, FiringSeries]} firing */
   function line([alarm, series]) {
     const { wording, value, muted } = series;
     const shownValue =
@@ -51,19 +43,19 @@ export function AlarmBox({ answer, now, onChange }) {
         : unbroken(distinct(value, wording, { limits: [limitOf(alarm), alarm.until] }));
     const refuse = (/** @type {string} */ text) => setError(text && `Not ${muted ? "unmuted" : "muted"}: ${text}`);
     const mute = html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} onError=${refuse} />`;
-    return html`<li key=${ringingKey([alarm, series])} class=${classes(series.phase, muted && "muted")}>
+    return html`<li key=${firingKey([alarm, series])} class=${classes(series.phase, muted && "muted")}>
       <span class="sign" aria-hidden="true">▲</span>
       <span class="grow">
         <a href=${linkTo(series)}>${wording.title}</a>${"counts_above" in alarm ? " counted " : " "}
         <strong>${shownValue}</strong>${" "}
-        <span>${ringingSentence(alarm, series, now)}${silenceMark(series, now)}</span>
+        <span>${firingSentence(alarm, series, now)}${silenceMark(series, now)}</span>
       </span>
       ${muted && html`<span class="pill">muted</span>`}
       ${answer?.may_mute && mute}
     </li>`;
   }
   return html`<div>
-    <section class="card ringing" aria-label="Alarms" hidden=${!shown.length && !error}>
+    <section class="card firing" aria-label="Alarms" hidden=${!shown.length && !error}>
       <ul>${shown.map(line)}</ul>
       ${more}
       <${ErrorLine} error=${error} />
@@ -76,15 +68,15 @@ export function AlarmBox({ answer, now, onChange }) {
 }
 
 /**
- * Return the latest beginnings and ends, but not what rang before the page was opened.
- * @param {RingingAlarms} [answer]
+ * Return the latest beginnings and ends, but not what fired before the page was opened.
+ * @param {FiringAlarms} [answer]
  */
 function useAnnouncement(answer) {
   const known = useRef(/** @type {Map<string, { title: string, count: number }> | null} */ (null));
   const [said, setSaid] = useState(/** @type {string | null} */ (null));
   useLayoutEffect(() => {
     if (!answer) return;
-    // Alarms are counted by their series, because one may be renamed while it rings.
+    // Alarms are counted by their series, because one may be renamed while it fires.
     /** @type {NonNullable<typeof known.current>} */
     const now = new Map();
     for (const [, series] of answer.ringing)
@@ -95,7 +87,7 @@ function useAnnouncement(answer) {
       .filter(([key, { count }]) => count > (before.get(key)?.count ?? 0))
       .map(([, { title }]) => `Alarm: ${title}.`);
     const over = [...before].filter(([key]) => !now.has(key)).map(([, { title }]) => `Alarm over: ${title}.`);
-    if (begun.length || over.length) setSaid([...begun, ...over].slice(0, RINGING_SHOWN).join(" "));
+    if (begun.length || over.length) setSaid([...begun, ...over].slice(0, FIRING_SHOWN).join(" "));
   }, [answer]);
   return said;
 }

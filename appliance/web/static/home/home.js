@@ -1,4 +1,4 @@
-// The first page: what rings, whether the readings are safe, and a card for each device, by room.
+// The first page: what fires, whether the readings are safe, and a card for each device, by room.
 
 import { get } from "../call.js";
 import * as format from "../format.js";

@@ -27,7 +27,7 @@ export function useRow(row, { look, countsToday } = {}) {
   function onPointerMove(/** @type {{ currentTarget: HTMLElement }} */ { currentTarget }) {
     if (row.time_ms !== undefined) currentTarget.title = format.when(row.time_ms);
   }
-  const names = classes(look, warning && "stale", row.alarm === "ringing" && "rings", row.is_low && "low");
+  const names = classes(look, warning && "stale", row.alarm === "ringing" && "fires", row.is_low && "low");
   return { curve, warning, attributes: { ref, class: names, onPointerMove } };
 }
 

@@ -1,4 +1,4 @@
-// A series that rings, as Home and the page Alarms show it: its link, since when it rings, and its button to mute.
+// A series that fires, as Home and the page Alarms show it: its link, since when it fires, and its button to mute.
 
 import { call, get } from "../call.js";
 import * as format from "../format.js";
@@ -8,13 +8,13 @@ import { Button } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { timeText } from "./numbers.js";
 
-/** @import { Proto, RingingSeries } from "#api" */
+/** @import { FiringSeries, Proto } from "#api" */
 
-export const RINGING_SHOWN = 5;
+export const FIRING_SHOWN = 5;
 const ASK_EVERY_MS = 10_000;
 
-/** Follow the alarms that ring. @param {unknown[]} [inputs] a change asks again at once */
-export const useRinging = (inputs) => useAnswer(() => get("/api/v1/ringing"), inputs, { every_ms: ASK_EVERY_MS });
+/** Follow the alarms that fire. @param {unknown[]} [inputs] a change asks again at once */
+export const useFiring = (inputs) => useAnswer(() => get("/api/v1/ringing"), inputs, { every_ms: ASK_EVERY_MS });
 
 /**
  * A silence has no metric, and leads to all series of its sensor, or of its device behind a bridge.
@@ -25,10 +25,10 @@ export const linkTo = (series) =>
     ? `#/sensors?${new URLSearchParams({ q: `${series.sensor} ${series.metric}`.trim() })}`
     : chartLink(keyOf(series));
 
-/** Return the mark of a firing value whose sensor has since died, or "". @param {RingingSeries} series @param {number} now */
+/** Return the mark of a firing value whose sensor has since died, or "". @param {FiringSeries} series @param {number} now */
 export const silenceMark = (series, now) => (series.silence ? ` ⚠\u00a0${silenceOf(series, now)}` : "");
 
-/** @param {RingingSeries} series @param {number} now */
+/** @param {FiringSeries} series @param {number} now */
 export const sinceText = ({ since_ms }, now) =>
   `since ${format.since(since_ms, now)} (${format.age(Math.max(now - since_ms, 0))})`;
 
@@ -56,11 +56,11 @@ export function MuteButton({ alarm, series: { sensor, metric, muted, wording }, 
 
 /**
  * Return the first few of a list, and the button that shows the rest.
- * @template T @param {T[]} ringing @param {number} count the number of all that ring, also those that the node left out
+ * @template T @param {T[]} firing @param {number} count the number of all that fire, also those that the node left out
  */
-export function useFirstRinging(ringing, count) {
+export function useFirstFiring(firing, count) {
   const [isOpen, setOpen] = useState(false);
-  const shown = isOpen ? ringing : ringing.slice(0, RINGING_SHOWN);
+  const shown = isOpen ? firing : firing.slice(0, FIRING_SHOWN);
   const more = html`<button type="button" class="quiet" hidden=${count <= shown.length} disabled=${isOpen}
     onClick=${() => setOpen(true)}>${format.count(count - shown.length)} more</button>`;
   return { shown, more };
