@@ -6,18 +6,19 @@ minimum or maximum is out of range, as in a query after the readings were droppe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.names.roll_ups import roll_up_metric
+from appliance.names.suffixes import select_with_suffix
 from appliance.state.written import Written, WrittenRun
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.corrections import Corrections, Interval, SeriesCorrections
 from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, concatenate
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
-from appliance.tsdb.encoding.series_keys import AT_SIGN, SeriesKey, is_text_key, key_of, names_of
+from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, may_be_roll_up_key, names_of
 from appliance.tsdb.query.corrected import without_hidden
 from appliance.tsdb.query.corrected_roll_ups import RollUpName, stored_statistic
 from appliance.tsdb.query.correcting import ParseRollUp
@@ -36,11 +37,14 @@ class CorrectedRuns:
 
     def concerns(self, key: SeriesKey) -> bool:
         """Return whether a series of numbers has corrections, or is a roll-up of one that has."""
-        return not is_text_key(key) and (key in self._corrections.keys or self._roll_up_name(key) is not None)
+        if key in self._corrections.keys:
+            return not is_text_key(key)
+        return may_be_roll_up_key(key) and self._roll_up_name(*names_of(key)) is not None
 
-    def roll_ups_among(self, keys: Iterable[SeriesKey]) -> list[int]:
+    def roll_ups_among(self, keys: Sequence[SeriesKey]) -> list[int]:
         """Return the indexes of the series that are roll-ups of one that has corrections."""
-        return [index for index, key in enumerate(keys) if AT_SIGN in key and self._roll_up_name(key)]
+        roll_ups = {key for key in select_with_suffix(keys) if self._roll_up_name(*names_of(key))}
+        return [index for index, key in enumerate(keys) if key in roll_ups] if roll_ups else []
 
     def correct_singles(
         self,
@@ -68,7 +72,7 @@ class CorrectedRuns:
     def of(self, run: WrittenRun) -> WrittenRun:
         """Return what the corrections show of a run that they concern. It may have no readings."""
         sensor, metric = names_of(run.key)
-        name = self._roll_up_name(run.key)
+        name = self._roll_up_name(sensor, metric)
         own = self._corrections.by_names[sensor, name.source if name else metric]
         stored = _columns(run)
         converts = own.converts and not (name and name.statistic == "count")
@@ -94,10 +98,7 @@ class CorrectedRuns:
             run.key, kind, CODEC_RAW, len(shown.times), shown.times.tobytes(), shown.values.tobytes()
         )
 
-    def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
-        if AT_SIGN not in key:
-            return None
-        sensor, metric = names_of(key)
+    def _roll_up_name(self, sensor: str, metric: str) -> RollUpName | None:
         name = self._parse_roll_up(metric)
         return name if name and (sensor, name.source) in self._corrections.by_names else None
 
@@ -129,7 +130,7 @@ class CorrectedRuns:
     def _roll_up_runs(self) -> dict[SeriesKey, list[WrittenRun]]:
         found: dict[SeriesKey, list[WrittenRun]] = {}
         for run in (run for written in self._entry for run in written.runs()):
-            if AT_SIGN in run.key and run.count:
+            if may_be_roll_up_key(run.key) and run.count:
                 found.setdefault(run.key, []).append(run)
         return found
 

@@ -15,7 +15,7 @@ from appliance.api.spelled_globs import stored_globs
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE
 from appliance.names.globs import literal_prefix, matcher
-from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of
+from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of, roll_ups_glob
 from appliance.node.reads.newest import first_result
 from appliance.node.span_deletes import spans_to_delete
 from appliance.node.standby import AnyNode
@@ -88,7 +88,9 @@ async def check_cut_windows(node: AnyNode, deletes: list[Delete]) -> None:
             advice = f"delete {' '.join(bounds)}"
         else:
             # Weeks and months seldom share an edge, and hours and the days of some zones never do.
-            advice = ", but ".join([f"first delete the metric '{metric}@*' in this span", *bounds])
+            advice = ", but ".join(
+                [f"first delete the metric '{roll_ups_glob(metric)}' in this span", *bounds]
+            )
         raise ConditionFailed(
             f"the span cuts a window of a roll-up of {example} whose readings were dropped, so the window would "
             f"go on counting deleted ones: nothing was deleted; {advice}, or hide the window with a correction"

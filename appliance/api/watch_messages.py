@@ -134,7 +134,7 @@ def _batch_fields(
     is_single = (written.lengths[parts] == 1) & (kinds != TEXT_KIND)
     if corrected:
         # The correction of a window needs its other statistics.
-        is_single[corrected.roll_ups_among(map(written.keys.__getitem__, parts.tolist()))] = False
+        is_single[corrected.roll_ups_among([written.keys[part] for part in parts.tolist()])] = False
     singles = parts[is_single]
     fields: list[bytes] = []
     if len(singles):

@@ -13,7 +13,7 @@ import click
 from appliance.errors import RaftberryError
 from appliance.limits import NAME_BYTES_MAX
 from appliance.names.globs import METRIC_SLASH, other_splits
-from appliance.names.roll_ups import is_roll_up
+from appliance.names.roll_ups import glob_applies_to
 from appliance.rpc.methods import LIST_SERIES
 from appliance.util.shell import shell_command, shell_word
 from raftberry.v1 import reading_pb2
@@ -44,7 +44,7 @@ def matching(connection: Connection, sensor: str, metric: str, *, is_text: bool 
         f"{one.sensor}/{one.metric}"
         for response in connection.collect(LIST_SERIES, request)
         for one in response.series
-        if is_text in (None, one.text) and ("@" in metric or not is_roll_up(one.metric))
+        if is_text in (None, one.text) and glob_applies_to(metric, one.metric)
     ]
 
 

@@ -11,6 +11,7 @@ from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.model import MeterKind
 from appliance.names.roll_ups import BASIS_FIGURE, STDDEV_FIGURE, figure_of
+from appliance.names.suffixes import split_suffix
 from appliance.names.twins import without_device
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer, fields_of, rolled_meter_kind
 from appliance.state.descriptions.table import DescriptionTable
@@ -76,7 +77,7 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
 
 def of_roll_up(source: Description, metric: str, stored_unit: str) -> Description:
     """Return the description of a roll-up, such as `temperature@1h.mean`, from that of its source."""
-    width = metric[len(source.metric) + 1 :].rpartition(".")[0]
+    width = split_suffix(metric)[1].rpartition(".")[0]
     figure = figure_of(metric)
     name = f"{source.name} ({width.partition('-')[0]} {figure})"
     rolled = structs.replace(source, metric=metric, name=name, unit=source.unit or stored_unit, pinned=False)

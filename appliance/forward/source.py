@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from appliance.forward.marks import SeriesKey, Span
-from appliance.names.roll_ups import Width, is_roll_up
+from appliance.names.roll_ups import Width, glob_applies_to, roll_ups_glob
 from appliance.rpc.methods import GET_STATUS, QUERY, WATCH
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tools.calls.series import list_series
@@ -28,11 +28,11 @@ class Selection(Struct, frozen=True):
 
     @property
     def roll_up_glob(self) -> str:
-        return f"{self.metric}@*"
+        return roll_ups_glob(self.metric)
 
     def has(self, metric: str) -> bool:
         """Return whether a metric that matches the glob is forwarded whole. Roll-ups are only if the glob has an @."""
-        return "@" in self.metric or not is_roll_up(metric)
+        return glob_applies_to(self.metric, metric)
 
 
 class Source:

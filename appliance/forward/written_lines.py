@@ -14,6 +14,7 @@ from appliance.names.from_tags import series_name
 from appliance.names.origins import PREFIX_TAG, FieldType, Origin, with_site_tags
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
+from appliance.names.suffixes import with_suffix
 from appliance.names.twins import split_twin
 from appliance.util.shell import shell_word
 from raftberry.v1 import reading_pb2
@@ -117,7 +118,7 @@ class WrittenLineFormat(LineFormat):
         prefixes = [database_prefix(sensor, one) for one in origins]
         prefix = max(prefixes, key=len, default="")
         writer = split_twin(sensor)[1]
-        by_itself = f"*@{writer}" if writer else f"{prefix}*"
+        by_itself = with_suffix("*", writer) if writer else f"{prefix}*"
         if self._sensors.startswith(prefix) or self._sensors == by_itself:
             return origins
         if prefix in self._untagged:

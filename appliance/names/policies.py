@@ -16,6 +16,7 @@ from appliance import limits
 from appliance.names.glob_containment import contains, plainly
 from appliance.names.glob_index import GlobIndex, Globs
 from appliance.names.roll_ups import ROLL_UP_FIGURES, STDDEV_FIGURE, Width, usual_ns
+from appliance.names.suffixes import has_suffix
 from appliance.names.twins import original_of
 from appliance.util.keep_periods import is_shorter
 
@@ -145,7 +146,7 @@ class PolicyIndex:
         if (known := self._by_names.get((sensor, metric))) is not None:
             return known
         matching = dict(self._index.matching(sensor, metric))
-        if self._by_containment and "@" in sensor:
+        if self._by_containment and has_suffix(sensor):
             original = original_of(sensor, with_devices=self._covers_devices)
             matching.update(self._index.matching(original, metric))
         decision = self._decision_among(matching) if matching else _NO_POLICY

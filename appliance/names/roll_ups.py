@@ -19,6 +19,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from appliance import limits
+from appliance.names.suffixes import SEPARATOR, with_suffix
 from appliance.times.calendar_windows import Step, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.util.units import DURATION_UNITS, format_duration
@@ -58,7 +59,7 @@ ROLL_UP_DELAY_NS: Final = 60 * SECOND_NS
 depends on it, so a change needs a feature level."""
 
 _ROLLED: Final = re.compile(
-    rf"(.+)@([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
+    rf"(.+){SEPARATOR}([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
 )
 _CALENDAR_BIT: Final = 1 << 63
 
@@ -106,7 +107,22 @@ def width_key(width: Width) -> int:
 
 
 def roll_up_metric(metric: str, width: Width, figure: str) -> str:
-    return f"{metric}@{format_width(width)}{_ENDINGS.get(figure, f'.{figure}')}"
+    return with_suffix(metric, format_width(width) + (_ENDINGS.get(figure) or f".{figure}"))
+
+
+def roll_ups_glob(metric: str, figure: str = "") -> str:
+    """Return the glob for the roll-ups of a metric or a glob, of any width. figure: one of ROLL_UP_FIGURES, or all."""
+    return with_suffix(metric, f"*.{figure}" if figure else "*")
+
+
+def asks_for_roll_ups(glob: str) -> bool:
+    """Return whether a glob of metrics applies to the roll-ups that it matches. `*` alone does not."""
+    return SEPARATOR in glob
+
+
+def glob_applies_to(glob: str, metric: str) -> bool:
+    """Return whether a glob applies to a metric that it matches."""
+    return SEPARATOR in glob or rolled_from(metric)[1] is None
 
 
 def figure_of(roll_up: str) -> str:
@@ -125,7 +141,7 @@ def rolled_from(metric: str, *, knows_ends: bool = True) -> tuple[str, Width | N
 
     knows_ends: False for `apply` below features.V0_10, which takes END_ENDINGS for time zones.
     """
-    match = _ROLLED.fullmatch(metric) if "@" in metric else None
+    match = _ROLLED.fullmatch(metric) if SEPARATOR in metric else None
     if match is None:
         return metric, None
     source, count, unit, zone = match.groups()

@@ -18,6 +18,7 @@ from appliance import limits
 from appliance.names.buckets import DEFAULT_DATABASE, Bucket
 from appliance.names.from_tags import shortened
 from appliance.names.spelling import composed
+from appliance.names.suffixes import escaped, split_suffix, with_suffix, without_suffixes
 
 _DATABASE: Final = "db:"
 _SITE: Final = "site:"
@@ -25,13 +26,16 @@ UNNAMED_SITE: Final = _SITE
 """The writer that forwards without a site's name and without a database."""
 
 DEFAULT_WRITER: Final = f"{_DATABASE}{DEFAULT_DATABASE}"
-TWIN_GLOB: Final = "@*:*"
+TWIN_GLOB: Final = with_suffix("", "*:*")
 """Matches what follows a sensor's name in those of its twins. `original_of` tells which matches are twins."""
 
 WRITER_BYTES_MAX: Final = 64
 """The longest name of a writer. It leaves most of a twin's name to the sensor."""
 
 _DEVICE: Final = "id:"
+DEVICE_MARK: Final = with_suffix("", _DEVICE)
+"""What stands between a sensor and the identifier of a device, in the name of the device's twin."""
+
 DEVICE_BYTES_MAX: Final = WRITER_BYTES_MAX - len(_DEVICE)
 
 
@@ -48,32 +52,30 @@ def writer_of(bucket: Bucket, site: str | None = None) -> str:
         name = f"{_SITE}{site}"
     elif site:
         name = f"{_SITE}{site}/{named}"
-    return shortened(composed(name).replace("@", "%40"), WRITER_BYTES_MAX)
+    return shortened(escaped(composed(name)), WRITER_BYTES_MAX)
 
 
 @lru_cache(maxsize=256)
 def twin_of(sensor: str, writer: str) -> str:
     """Return the sensor of a writer's twin."""
-    return f"{shortened(sensor, limits.NAME_BYTES_MAX - len(writer.encode()) - 1)}@{writer}"
+    return with_suffix(shortened(sensor, limits.NAME_BYTES_MAX - len(writer.encode()) - 1), writer)
 
 
 def split_twin(sensor: str) -> tuple[str, str]:
     """Return the original sensor and the writer of a twin. For any other sensor, return it and ""."""
-    original, _, writer = sensor.rpartition("@")
+    original, writer = split_suffix(sensor)
     return (original, writer) if original and writer.startswith((_DATABASE, _SITE)) else (sensor, "")
 
 
 def device_twin(sensor: str, identifier: str) -> str:
     """Return the sensor of the twin that a second device on a topic gets."""
     # With a slash, each device would be a family of its own, and escape the limit on passing devices.
-    return twin_of(
-        sensor, _DEVICE + shortened(identifier.replace("@", "%40").replace("/", "%2F"), DEVICE_BYTES_MAX)
-    )
+    return twin_of(sensor, _DEVICE + shortened(escaped(identifier).replace("/", "%2F"), DEVICE_BYTES_MAX))
 
 
 def without_device(sensor: str) -> str:
     """Return the original sensor of a device's twin. Any other sensor is returned as it is."""
-    original, _, device = sensor.rpartition("@")
+    original, device = split_suffix(sensor)
     return original if original and device.startswith(_DEVICE) else sensor
 
 
@@ -82,8 +84,10 @@ def original_of(sensor: str, *, with_devices: bool = True) -> str:
 
     with_devices: whether the twins of devices count, as from features.V0_10 on.
     """
-    original, writer = split_twin(sensor)
-    return without_device(sensor) if with_devices and not writer else original
+    original, suffix = split_suffix(sensor)
+    if original and suffix.startswith((_DATABASE, _SITE, _DEVICE) if with_devices else (_DATABASE, _SITE)):
+        return original
+    return sensor
 
 
 def is_site(writer: str) -> bool:
@@ -120,7 +124,7 @@ def twins_test(writers: Collection[str], exists: Callable[[str, str], bool]) -> 
             # The tags of a site's lines tell them apart within any database.
             return writer in writers or is_site(writer)
         # A roll-up goes with its source.
-        metrics = {metric, metric.partition("@")[0]}
-        return not all(any(exists(twin_of(sensor, one), name) for name in metrics) for one in writers)
+        metrics = {metric, without_suffixes(metric)}
+        return not all(any(exists(twin_of(sensor, writer), name) for name in metrics) for writer in writers)
 
     return is_theirs

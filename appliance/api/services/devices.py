@@ -27,7 +27,7 @@ from appliance.errors import InvalidArgument, NotApplied, NotFound, OutcomeUnkno
 from appliance.limits import DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX
 from appliance.model import MeterKind
 from appliance.names.globs import is_pattern
-from appliance.names.roll_ups import rolled_from
+from appliance.names.roll_ups import roll_ups_glob, rolled_from
 from appliance.names.spelling import composed, search_form
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield
@@ -221,7 +221,7 @@ class DeviceService(Service):
         """
         sources: dict[Names, None] = {}
         # A series of which only roll-ups are left still needs its kind for them.
-        for glob in (metric, f"{metric}@*"):
+        for glob in (metric, roll_ups_glob(metric)):
             async with aclosing(DeviceSearch(self._node).names(sensor, glob)) as names:
                 async for name in names:
                     source, width = rolled_from(name[1])

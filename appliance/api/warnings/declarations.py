@@ -12,7 +12,7 @@ from appliance.api.services.ignored_series import key_slices
 from appliance.api.warnings.series import some_names
 from appliance.names.globs import is_pattern, join_globs, matcher
 from appliance.names.roll_ups import is_roll_up
-from appliance.names.twins import without_device
+from appliance.names.twins import DEVICE_MARK, without_device
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
 from appliance.state.descriptions.naming_keys import KEYS_METRIC, NamingKeys
@@ -24,7 +24,7 @@ from raftberry.v1.policy_pb2 import ChangeWarning
 _POSITION: Final = re.compile(r"(?:\A|\.)\d+\.")
 """The index of an object in a list, within a metric."""
 
-_SEPARATORS: Final = re.compile(r"@id:|[,/]")
+_SEPARATORS: Final = re.compile(f"{DEVICE_MARK}|[,/]")
 """These part the values that name a device, in a sensor."""
 
 

@@ -14,6 +14,7 @@ from appliance.cli.connecting import pass_connection
 from appliance.cli.output import Row, emit, emit_one, set_result
 from appliance.cli.time_options import TimeType, current_zone, zone_option
 from appliance.errors import RaftberryError
+from appliance.names.roll_ups import roll_ups_glob
 from appliance.rpc.methods import ADD_CORRECTION, DELETE_CORRECTION, LIST_CORRECTIONS, QUERY
 from appliance.times.text import Instant, format_local_time, format_time
 from appliance.tools.calls.series import list_series
@@ -132,7 +133,7 @@ def _note_effect(connection: Connection, added: Correction) -> None:
         span = _span(added.start_time_unix_nano, added.end_time_unix_nano)
         if _nearest_readings(connection, added, raw=True, **span):
             return
-        roll_ups = list_series(connection, added.sensor, f"{added.metric}@*.max")
+        roll_ups = list_series(connection, added.sensor, roll_ups_glob(added.metric, "max"))
         if any(one.first_time_unix_nano < added.end_time_unix_nano for one in roll_ups):
             note(
                 "warning: no reading is stored in this span. It hides each whole window of a roll-up that it touches"

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
-from appliance.names.roll_ups import CalendarWidth, Width, is_roll_up, usual_ns
+from appliance.names.roll_ups import CalendarWidth, Width, is_roll_up, roll_ups_glob, usual_ns
 from appliance.node.reads.scan import capture
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
@@ -75,7 +75,7 @@ async def in_zone_of_roll_ups(
 async def _needed_widths(state: StateMachine, spec: QuerySpec, step_ns: int) -> set[frozenset[Width]]:
     """Return for each series whose readings are gone in the range the roll-ups that reach furthest back in it."""
     asks_for_roll_up = is_roll_up(spec.metric)
-    metric = spec.metric if asks_for_roll_up else f"{spec.metric or '*'}@*.max"
+    metric = spec.metric if asks_for_roll_up else roll_ups_glob(spec.metric or "*", "max")
     held: defaultdict[Names, list[_Held]] = defaultdict(list)
     found = state.begin_names(spec.sensor, metric)
     await capture(found)

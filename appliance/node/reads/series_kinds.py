@@ -8,6 +8,7 @@ from appliance.devices.descriptions import Descriptions
 from appliance.devices.offline import OfflineSource, offline_signs, offline_sources
 from appliance.devices.quantities import series_kind
 from appliance.names.globs import is_pattern
+from appliance.names.suffixes import base_of
 from appliance.node.reads.scan import capture
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
@@ -62,7 +63,7 @@ async def _described_kinds(state: StateMachine, spec: QuerySpec) -> dict[Names, 
     seen: set[Names] = set()
     async for sensor, stored in yielding(found.results()):
         # A roll-up stands for its source too.
-        for metric in (stored, stored.rpartition("@")[0]):
+        for metric in (stored, base_of(stored)):
             names = sensor, metric
             if metric and names not in seen:
                 seen.add(names)

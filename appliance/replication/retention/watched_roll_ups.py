@@ -11,6 +11,8 @@ from typing import Final
 
 from appliance.names.globs import matcher
 from appliance.names.policies import Policy
+from appliance.names.roll_ups import asks_for_roll_ups
+from appliance.names.suffixes import without_suffixes
 from appliance.names.twins import original_of
 from appliance.replication.parts import NodeParts
 from appliance.state import StateMachine
@@ -24,7 +26,7 @@ INTERVAL_NS: Final = 60 * SECOND_NS
 
 
 def rules_on_roll_ups(state: StateMachine) -> list[Rule]:
-    return [alarm.rule for alarm in state.alarms.rules.values() if "@" in alarm.rule.metric]
+    return [alarm.rule for alarm in state.alarms.rules.values() if asks_for_roll_ups(alarm.rule.metric)]
 
 
 class WatchedRollUps:
@@ -89,7 +91,7 @@ class WatchedRollUps:
     def _search(self, limit_ns: int) -> Iterator[Names | None]:
         rules = rules_on_roll_ups(self._node.state)
         # Most series fail this test, which is much cheaper than a look-up.
-        tests = [(matcher(rule.sensor), matcher(rule.metric.partition("@")[0] + "*")) for rule in rules]
+        tests = [(matcher(rule.sensor), matcher(without_suffixes(rule.metric) + "*")) for rule in rules]
         for sensor, metric in map(names_of, self._node.state.series_keys()):
             state = self._node.state
             original = original_of(sensor)

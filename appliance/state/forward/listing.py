@@ -16,8 +16,7 @@ from appliance.state.forward.position import Listener, Loss, MarkedPosition
 from appliance.state.forward.table import MarkTable, check_confirmation, id_of_name
 from appliance.state.record_format import copy_of
 from appliance.tsdb.encoding.columns import find
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
-from appliance.tsdb.series.limit import is_roll_up_key
+from appliance.tsdb.encoding.series_keys import SeriesKey, is_roll_up_key, is_text_key, names_of
 from raftberry.internal.v1 import forwarding_pb2
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.v1 import forward_marks_pb2

@@ -13,6 +13,7 @@ import numpy as np
 from msgspec import Struct
 
 from appliance.names.globs import matcher
+from appliance.names.roll_ups import asks_for_roll_ups
 from appliance.state.forward import marks, roll_ups
 from appliance.state.forward.generation import Generation
 from appliance.state.forward.marks import COUNT, FIRST, NO_MARKS, REF, Column, Marks, Spans
@@ -21,8 +22,7 @@ from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import SeriesKey
-from appliance.tsdb.series.limit import is_roll_up_key
+from appliance.tsdb.encoding.series_keys import SeriesKey, is_roll_up_key
 from appliance.tsdb.series.named_rows import Mask, NameColumn, named_rows
 from appliance.tsdb.series.stats import FIRST_TIME, KIND, LAST_TIME, READING_COUNT
 from appliance.tsdb.series.stats import REF as SERIES_REF
@@ -55,7 +55,7 @@ class MarkedPosition:
         """Begin without marks. series_max: the most marks of one series in a generation."""
         self._series = series
         self.header = header
-        self._names_roll_ups = any("@" in glob for glob in header.metrics)
+        self._names_roll_ups = any(map(asks_for_roll_ups, header.metrics))
         self.closed = NO_MARKS
         self.open = Generation(series.stats, series_max)
         self.listener: Listener | None = None
@@ -123,7 +123,7 @@ class MarkedPosition:
         if self._names_roll_ups or not len(others):
             return stored
         named = named_rows(stats.keys, others)
-        named = named.where(named.metrics.containing(b"@") & _matching(named.sensors, self.header.sensors))
+        named = named.where(named.metrics.having_suffix() & _matching(named.sensors, self.header.sensors))
         rolled = roll_ups.of_missing_readings(self._series, named, self._selects_metric, start_ns)
         return np.hstack((stored, rolled))
 

@@ -31,7 +31,7 @@ from appliance.limits import (
 )
 from appliance.model import Position
 from appliance.names.globs import check_name, check_pattern, matcher
-from appliance.names.roll_ups import is_roll_up
+from appliance.names.roll_ups import glob_applies_to
 from appliance.names.sites import REACHES_CHARACTERS_MAX, REACHES_SUFFIX
 from appliance.names.twins import without_device
 from appliance.state.broker.record_set import RecordSet
@@ -99,7 +99,7 @@ class StoredReceiver(Struct, frozen=True):
 
     def gets(self, sensor: str, metric: str) -> bool:
         """Return whether a new position of this receiver sends all readings of a series."""
-        if is_roll_up(metric) and "@" not in self.metric:
+        if not glob_applies_to(self.metric, metric):
             return False
         sensors = sensor, without_device(sensor)
         return any(map(matcher(self.sensor), sensors)) and bool(matcher(self.metric)(metric))

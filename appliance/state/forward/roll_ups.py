@@ -18,9 +18,8 @@ from appliance.state.forward.marks import FIRST, LAST, NO_MARKS, REF, Column, Ma
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.kinds import NO_KIND
-from appliance.tsdb.encoding.series_keys import is_text_key, names_of
+from appliance.tsdb.encoding.series_keys import is_roll_up_key, is_text_key, names_of
 from appliance.tsdb.series import stats
-from appliance.tsdb.series.limit import is_roll_up_key
 from appliance.tsdb.series.named_rows import NamedRows
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable

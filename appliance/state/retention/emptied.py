@@ -11,8 +11,7 @@ from __future__ import annotations
 
 from appliance.names.roll_ups import roll_up_metric, rolled_from, width_key
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, NO_KIND, kind_of
-from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
-from appliance.tsdb.series.limit import is_roll_up_key
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_roll_up_key, key_of, names_of
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import NOTHING_DROPPED, Extra, recorded_times
 from appliance.tsdb.series.table import Remains, SeriesTable

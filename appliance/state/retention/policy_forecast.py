@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from appliance.names.policies import Decision, Policy
-from appliance.names.roll_ups import CalendarWidth, Width, format_width
+from appliance.names.roll_ups import CalendarWidth, Width, asks_for_roll_ups, format_width
+from appliance.names.suffixes import with_suffix
 from appliance.state.alarms.rules import Rule
 from appliance.state.forward.receivers import StoredReceiver
 from appliance.state.retention.policies import PolicyTable, Retention
@@ -111,7 +112,7 @@ class PolicyForecast:
         """The number of losing series whose readings stay until `auto-forward` has delivered them."""
 
         self._receivers = receivers
-        self._rules = [rule for rule in rules if "@" in rule.metric]
+        self._rules = [rule for rule in rules if asks_for_roll_ups(rule.metric)]
         self._now_ns = now_ns
 
     def compute(self) -> Steps[None]:
@@ -133,7 +134,7 @@ class PolicyForecast:
                 self.forwarded_count += 1
             self.losing[self._now_ns - keep_ns].add(series.names)
             source, width = self.policies.rolled_from(series.metric)
-            name = f"{series.sensor}/{source}@{format_width(width)}" if width else series.name
+            name = f"{series.sensor}/{with_suffix(source, format_width(width))}" if width else series.name
             span_ns = min(series.last_time, self._now_ns - keep_ns) - series.first_time
             self.longest_losses_ns[name] = max(span_ns, self.longest_losses_ns.get(name, 0))
 

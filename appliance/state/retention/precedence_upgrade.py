@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from appliance import limits
 from appliance.names.policies import Policy, PolicyIndex, RollUp, combination, rank_by_length
 from appliance.names.roll_ups import CalendarWidth, Width, format_width
+from appliance.names.suffixes import encoded_suffixes, select_with_suffix, with_suffix
 from appliance.state.retention.policies import PolicyTable
 from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.series.table import SeriesTable
@@ -58,7 +59,7 @@ def _expiring_roll_ups(
         for width in limited
         if any(all(one.width != width for one in policy.roll_ups) for policy in before.policies.values())
     ]
-    marks = tuple(f"@{format_width(width)}".encode() for width in widths)
+    marks = tuple(with_suffix("", format_width(width)).encode() for width in widths)
     found: set[tuple[tuple[str, str], Width]] = set()
     for sensor, source, width in _stored_roll_ups(table, series, marks):
         old = before.decide(sensor, source).combined
@@ -72,6 +73,8 @@ def _stored_roll_ups(
     table: PolicyTable, series: SeriesTable, marks: tuple[bytes, ...]
 ) -> set[tuple[str, str, Width]]:
     """Return sensor, source metric and width of the stored roll-ups whose names have one of these widths."""
-    keys = (key for key in series.rows if key[key.rfind(b"@") :].startswith(marks)) if marks else ()
+    candidates = select_with_suffix(series.rows if marks else ())
+    suffixes = zip(candidates, encoded_suffixes(candidates), strict=True)
+    keys = (key for key, suffix in suffixes if suffix.startswith(marks))
     parsed = ((sensor, *table.rolled_from(metric)) for sensor, metric in map(names_of, keys))
     return {(sensor, source, width) for sensor, source, width in parsed if width is not None}

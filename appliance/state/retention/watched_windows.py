@@ -19,6 +19,7 @@ from appliance.names.roll_ups import (
     ROLL_UP_DELAY_NS,
     STDDEV_FIGURE,
     Width,
+    asks_for_roll_ups,
     roll_up_metric,
     rolled_from,
     width_key,
@@ -49,13 +50,15 @@ Newest = dict[Names, Reading | None]
 
 def watches(rule: Rule, sensor: str, roll_up: str) -> bool:
     """Return whether a rule's globs match a series of a roll-up, which need not exist yet."""
-    return "@" in rule.metric and bool(matcher(rule.sensor)(sensor) and matcher(rule.metric)(roll_up))
+    return asks_for_roll_ups(rule.metric) and bool(
+        matcher(rule.sensor)(sensor) and matcher(rule.metric)(roll_up)
+    )
 
 
 def watched_widths(rule: Rule, source: Names, policy: Policy | None) -> list[Width]:
     """Return the widths of the roll-ups that a policy makes of a series, and that a rule watches."""
     sensor, metric = source
-    if policy is None or "@" not in rule.metric or not matcher(rule.sensor)(sensor):
+    if policy is None or not asks_for_roll_ups(rule.metric) or not matcher(rule.sensor)(sensor):
         return []
     figures = [figure for figure in ALL_FIGURES if policy.stddev or figure != STDDEV_FIGURE]
     is_watched = matcher(rule.metric)
@@ -117,7 +120,7 @@ class AlarmWindows:
     def adopt_instances(self, now: Now) -> None:
         """Give the instances of a state below features.V0_9 their cursors, at the last evaluated windows."""
         for name, state in self._rules.states.items():
-            if "@" in state.rule.metric:
+            if asks_for_roll_ups(state.rule.metric):
                 self.note_setting(state, now)
                 self._rules.dirty_rules.add(name)
         for instance in self._instances.by_key.values():

@@ -15,14 +15,13 @@ from functools import lru_cache
 from typing import Final
 
 from appliance import limits
+from appliance.names.roll_ups import is_roll_up
+from appliance.names.suffixes import SEPARATOR_BYTE
 
 SeriesKey = bytes
 
 Names = tuple[str, str]
 """Sensor and metric."""
-
-AT_SIGN: Final = ord("@")
-"""The key of each roll-up contains it. A key is searched several times as fast for a number as for bytes."""
 
 
 @lru_cache(maxsize=1024)
@@ -64,6 +63,16 @@ def number_key(key: SeriesKey) -> SeriesKey:
 
 def is_text_key(key: SeriesKey) -> bool:
     return key.startswith(_TEXT_TAG)
+
+
+def may_be_roll_up_key(key: SeriesKey) -> bool:
+    """Rule out most series that are no roll-ups, without decoding their names."""
+    return SEPARATOR_BYTE in key and not is_text_key(key)
+
+
+def is_roll_up_key(key: SeriesKey) -> bool:
+    # The test above is repeated, because a call for each key would slow down writes.
+    return SEPARATOR_BYTE in key and not is_text_key(key) and is_roll_up(names_of(key)[1])
 
 
 def names_of(key: SeriesKey) -> Names:

@@ -14,14 +14,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from appliance.names.globs import is_pattern, literal_prefix, matcher
+from appliance.names.suffixes import all_bases, base_of, split_suffix, with_suffix
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
 from appliance.tsdb.encoding.kinds import DELETED, VALUE_TYPES
 from appliance.tsdb.encoding.series_keys import (
-    AT_SIGN,
     Names,
     SeriesKey,
     is_text_key,
     key_of,
+    may_be_roll_up_key,
     names_of,
     text_key,
 )
@@ -60,11 +61,12 @@ class Correcting:
         if not corrections or not (is_pattern(sensor) or sensor in corrections.sensors):
             return
         if not is_pattern(sensor) and not is_pattern(metric):
-            yield from {(sensor, metric), (sensor, metric.rpartition("@")[0])} & corrections.by_names.keys()
+            yield from {(sensor, metric), (sensor, base_of(metric))} & corrections.by_names.keys()
             return
         is_sensor, prefix = matcher(sensor or "*"), literal_prefix(metric)
+        bases = set(all_bases(prefix))
         for names in corrections.by_names:
-            if (names[1].startswith(prefix) or prefix.startswith(f"{names[1]}@")) and is_sensor(names[0]):
+            if (names[1].startswith(prefix) or names[1] in bases) and is_sensor(names[0]):
                 yield names
 
     def sources_of(self, sensor: str, metric: str) -> set[Names] | None:
@@ -93,12 +95,12 @@ class Correcting:
         found: dict[Names, int] = {}
         for row in rows if continued_by else ():
             key = stats.keys[row]
-            if AT_SIGN not in key or is_text_key(key) or Series(stats, row).value_type is None:
+            if not may_be_roll_up_key(key) or Series(stats, row).value_type is None:
                 continue
             old_sensor, old_metric = names_of(key)
-            source, _, ending = old_metric.rpartition("@")
+            source, suffix = split_suffix(old_metric)
             for sensor, metric in continued_by.get((old_sensor, source), ()):
-                names = sensor, f"{metric}@{ending}"
+                names = sensor, with_suffix(metric, suffix)
                 if is_wanted(*names) and self.parse_roll_up(names[1]) and not self._find(stats, False, names):
                     found.setdefault(names, row)
         return found
@@ -159,10 +161,10 @@ class Correcting:
         return replace(view, dropped_before=max(view.dropped_before, own.dropped_before))
 
     def _roll_up_name(self, key: SeriesKey) -> RollUpName | None:
-        if AT_SIGN not in key or is_text_key(key):
+        if not may_be_roll_up_key(key):
             return None
         sensor, metric = names_of(key)
-        if (sensor, metric.rpartition("@")[0]) not in self.corrections.by_names:
+        if (sensor, base_of(metric)) not in self.corrections.by_names:
             return None
         return self.parse_roll_up(metric)
 

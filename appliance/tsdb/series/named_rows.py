@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.names.globs import matcher
+from appliance.names.suffixes import SEPARATOR
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.head import Rows
 
@@ -76,6 +77,9 @@ class NameColumn(NamedTuple):
         starts = np.append(np.flatnonzero(is_start), len(codes))
         is_inside: Mask = starts[starts.searchsorted(self.begins)] + len(literal) <= self.ends
         return is_inside
+
+    def having_suffix(self) -> Mask:
+        return self.containing(SEPARATOR.encode())
 
     def passing(self, test: Callable[[str], object], *, among: Mask) -> Mask:
         """Return which of the names in the mask `among` pass a test."""

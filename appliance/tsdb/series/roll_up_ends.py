@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 
 from appliance.names.roll_ups import is_roll_up
-from appliance.tsdb.encoding.series_keys import AT_SIGN, SeriesKey
+from appliance.names.suffixes import encoded_suffixes
+from appliance.tsdb.encoding.series_keys import SeriesKey
 
 
 class RollUpEnds:
@@ -30,6 +31,6 @@ class RollUpEnds:
 
 def _ends(keys: Iterable[SeriesKey]) -> dict[str, int]:
     # An `@` of the sensor, or a length of 64, gives an end that is none, and may be no UTF-8.
-    counts = Counter(key[key.rindex(AT_SIGN) :] for key in keys if AT_SIGN in key)
+    counts = Counter(encoded_suffixes(keys))
     decoded = ((end.decode(errors="replace"), count) for end, count in counts.items())
     return {end: count for end, count in decoded if is_roll_up(f"m{end}")}

@@ -28,12 +28,12 @@ from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.quantities import counted_unit
 from appliance.names.roll_ups import rolled_from
+from appliance.names.suffixes import has_suffix
 from appliance.node.standby import AnyNode
 from appliance.node.yielding import maybe_yield, yielding
 from appliance.state import StateMachine
 from appliance.times.time_slice import ITEMS_PER_STEP
-from appliance.tsdb.encoding.series_keys import names_of
-from appliance.tsdb.series.limit import is_roll_up_key
+from appliance.tsdb.encoding.series_keys import is_roll_up_key, names_of
 from appliance.util.batched import batched
 from appliance.web.views.names import Indexes, Name, Names, SortedNames, name_key
 from appliance.web.views.packed_lines import PackedLines, lines_in_order, natural_key
@@ -337,7 +337,7 @@ def _entries(
             yield head[1:]
             head = next(known, None)
             continue
-        metric = rolled_from(name[1])[0] if "@" in name[1] else name[1]
+        metric = rolled_from(name[1])[0] if has_suffix(name[1]) else name[1]
         # Roll-ups follow their source and share its description.
         if source != (name[0], metric):
             source = name[0], metric

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from appliance.model import INTEGER_TYPE
 from appliance.names.roll_ups import is_allowed, roll_up_metric, usual_ns, width_key
+from appliance.names.suffixes import group_by_base_metric
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, Corrections, Link
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find
@@ -76,11 +77,7 @@ class SourceIndex:
 
     @cached_property
     def _roll_ups(self) -> dict[Names, list[Names]]:
-        found: dict[Names, list[Names]] = {}
-        for sensor, metric in self._rows_by_name:
-            if "@" in metric:
-                found.setdefault((sensor, metric.rpartition("@")[0]), []).append((sensor, metric))
-        return found
+        return group_by_base_metric(self._rows_by_name)
 
     def without_readings(self, selector: Selector) -> dict[Names, int]:
         """Find the selected series whose readings are gone but whose roll-ups remain.

@@ -13,6 +13,7 @@ from msgspec import Struct, field
 
 from appliance.model import FLOAT_TYPE
 from appliance.names.roll_ups import END_FIGURES, STDDEV_FIGURE, roll_up_metric, usual_ns
+from appliance.names.suffixes import base_of
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names, names_of
@@ -115,7 +116,7 @@ class ScanRollUps:
         for row in range(self._stats.count):
             self._check()
             sensor, metric = names_of(self._stats.keys[row])
-            if (sensor, metric) in wanted or (sensor, metric.rpartition("@")[0]) in wanted:
+            if (sensor, metric) in wanted or (sensor, base_of(metric)) in wanted:
                 yield row
 
     def select(self, positions: Positions, span: Span) -> Selection:
