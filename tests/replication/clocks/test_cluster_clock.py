@@ -14,7 +14,7 @@ from appliance.replication.clocks.problems import (
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster, put
 
 pytestmark = pytest.mark.slow
@@ -200,11 +200,11 @@ def test_targets_are_notified_of_a_wrong_clock_and_of_its_end(home: Cluster) -> 
     submit(home, set_alarm_target(PHONE))
     set_clocks(home, 0, 0, -3 * DAY_S, synchronized=(1,))
     home.run_for(110 * SECOND_MS)
-    assert told(home) == []
+    assert notifications(home) == []
     home.run_for(30 * SECOND_MS)
     set_clocks(home, 0, 0, 0, synchronized=(1,))
     home.run_for(2 * MINUTE_MS)
-    assert told(home) == [
+    assert notifications(home) == [
         (
             "The clock of n3 is 3 d behind a synchronised one, which dates the readings: set it "
             "(timedatectl set-ntp false, then set-time, then set-ntp true)",
@@ -219,7 +219,7 @@ def test_targets_are_notified_once_that_no_clock_is_synchronised(home: Cluster) 
     cut_power(home, *[-3 * DAY_S] * 3)
     home.elect(MINUTE_MS)
     home.run_for(6 * MINUTE_MS)
-    assert "".join(text for text, _ in told(home)).count("No clock is synchronised") == 1
+    assert "".join(text for text, _ in notifications(home)).count("No clock is synchronised") == 1
 
 
 @pytest.mark.parametrize(("error_s", "count"), [(YEAR_S, 1), (DAY_S, 0)])

@@ -11,7 +11,7 @@ from appliance.replication.core import NodeCore
 from appliance.replication.options import NodeOptions
 from appliance.state.alarms.operations import set_alarm_target
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import told_by_the_leader
+from tests.alarms.test_node_problems import notifications_of_the_leader
 from tests.replication.harness import RARE_HEARTBEATS, cluster, put
 from tests.replication.snapshots.test_resuming import CHUNK_BYTES, Return, returning
 
@@ -42,10 +42,10 @@ def test_a_voter_is_back_only_after_its_snapshot_whose_progress_is_shown() -> No
         assert said(back.machine.core).startswith("this node is catching up")
         back.made.run_for(MINUTE_MS)
         assert "gets no further" in said(back.leader)
-        assert len(told_by_the_leader(back.made)) == 1
+        assert len(notifications_of_the_leader(back.made)) == 1
         back.finish()
         assert not said(back.leader) + said(back.machine.core)
-        assert told_by_the_leader(back.made)[1:] == [(f"Node {name} is back", False)]
+        assert notifications_of_the_leader(back.made)[1:] == [(f"Node {name} is back", False)]
 
 
 def test_a_new_leader_that_can_commit_nothing_names_the_voter_that_it_waits_for() -> None:
@@ -70,7 +70,7 @@ def test_a_voter_that_has_the_log_is_behind_until_it_has_applied_it(monkeypatch:
         back.machine.core.scheduler.wake_all()
         back.finish()
         name = back.machine.member.name
-        assert told_by_the_leader(back.made) == [
+        assert notifications_of_the_leader(back.made) == [
             (f"Node {name} is far behind: no other node may stop until it has caught up", True),
             (f"Node {name} is back", False),
         ]
@@ -193,7 +193,7 @@ def test_targets_hear_of_a_voter_that_stays_behind_on_a_link_that_comes_and_goes
             isolate(back.made, back.machine)
             back.made.run_for(40 * SECOND_MS)
         text = f"Node {back.machine.member.name} is far behind: no other node may stop until it has caught up"
-        assert told_by_the_leader(back.made) == [(text, True)]
+        assert notifications_of_the_leader(back.made) == [(text, True)]
 
 
 @pytest.mark.parametrize(
@@ -213,7 +213,9 @@ def test_targets_of_five_voters_are_warned_only_if_none_can_be_spared(
         )
         submit(made, put())
         made.run_for(3 * MINUTE_MS)
-        assert (f"Node {behind.member.name} is far behind{warning}", True) in told_by_the_leader(made)
+        assert (f"Node {behind.member.name} is far behind{warning}", True) in notifications_of_the_leader(
+            made
+        )
 
 
 def hold_backlog(back: Return) -> None:

@@ -14,7 +14,7 @@ from appliance.replication.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.membership import AddLearner, DemoteMember
 from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.alarms.test_problem_notifier import report_own_problems
 from tests.memory_node import memory_cluster
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster, put
@@ -41,13 +41,13 @@ def test_each_side_of_a_cut_tells_what_it_means_and_the_copy_what_to_type(home: 
     home.disconnect(FIRST, COPY)
     submit(home, put())
     home.run_for(3 * MINUTE_MS)
-    off, alone = sorted((text for text, _ in told(home)), reverse=True)
+    off, alone = sorted((text for text, _ in notifications(home)), reverse=True)
     assert off == "The replica n2 has not answered for 2 min: new readings are stored on n1 only"
     assert "if n1 is gone for good, type `sudo raftberry recover` on n2" in alone
     assert alone.index("recover --moved-card") < alone.index("gone for good")
     home.connect()
     home.run_for(MINUTE_MS)
-    assert ("The replica n2 follows again", False) in told(home)
+    assert ("The replica n2 follows again", False) in notifications(home)
 
 
 def test_the_note_of_an_outage_names_the_cards_that_wait_and_offers_no_recovery(home: Cluster) -> None:
@@ -55,7 +55,7 @@ def test_the_note_of_an_outage_names_the_cards_that_wait_and_offers_no_recovery(
     home.machines[COPY].alarm_jobs.node_problems.outage_causes.append(lambda: [waiting])
     home.disconnect(FIRST, COPY)
     home.run_for(3 * MINUTE_MS)
-    (alone,) = (text for text, _ in told(home) if "alone" in text)
+    (alone,) = (text for text, _ in notifications(home) if "alone" in text)
     assert alone.endswith("watches no alarms. Moved cards wait: type this on n1.")
 
 
@@ -74,7 +74,7 @@ def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(ho
     home.refuses = lambda *_: False
     home.run_for(30 * SECOND_MS)
     assert not list(catch_up_problems(leader))
-    assert told(home) == [
+    assert notifications(home) == [
         ("The replica n2 is far behind: new readings are stored on n1 only", True),
         ("The replica n2 follows again", False),
     ]
@@ -116,7 +116,7 @@ def test_an_old_member_with_entries_beyond_the_recovery_is_told_once(home: Clust
         "`sudo raftberry backup --local FILE` there" in text
         for text in copy.superseding.left_behind().values()
     )
-    assert [text.partition(",")[0] for text, _ in told(home)] == ["Node n2: n1 is back"] * lacking
+    assert [text.partition(",")[0] for text, _ in notifications(home)] == ["Node n2: n1 is back"] * lacking
 
 
 @pytest.mark.parametrize("later_terms", [0, 1])
@@ -143,10 +143,10 @@ def test_the_targets_hear_that_an_old_member_with_more_entries_has_joined_anew(h
     first.me = replace(first.me, superseded=(ClusterId(4),), recovered_index=1)
     first.check_hello(hello)
     home.run_for(20 * SECOND_MS)
-    assert [is_firing for _, is_firing in told(home)] == [True]
+    assert [is_firing for _, is_firing in notifications(home)] == [True]
     first.change_members(AddLearner(MemberId(9), "old", "old:7441"), 1 << 62, lambda _: None)
     home.run_for(80 * SECOND_MS)
-    ((text, is_firing),) = told(home)[1:]
+    ((text, is_firing),) = notifications(home)[1:]
     assert not is_firing
     assert text.endswith("If you saved that member's readings, `sudo raftberry import FILE` adds them.")
 

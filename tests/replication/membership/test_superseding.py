@@ -10,7 +10,7 @@ from appliance.model import ClusterId, MemberId, Role
 from appliance.state.alarms.operations import set_alarm_target
 from raftberry.internal.v1 import peer_pb2
 from tests.alarms.test_keeper import PHONE, submit
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.alarms.test_problem_notifier import report_own_problems
 from tests.replication.harness import MILLISECOND_NS, RARE_HEARTBEATS, Cluster, Machine, cluster
 
@@ -85,7 +85,7 @@ def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_notifi
             made.run_for(1_000)
         assert recovered.problem().startswith(f"{name} goes on with the cluster from which n1 was recovered")
         made.run_for(100_000)
-        begun, ended = (text for text, _ in told(made) if text.startswith(f"Node {name}:"))
+        begun, ended = (text for text, _ in notifications(made) if text.startswith(f"Node {name}:"))
         assert begun.startswith(f"Node {name}: n1 was made the new cluster")
         assert ended == f"Node {name}: it no longer meets a second cluster."
 

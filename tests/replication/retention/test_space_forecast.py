@@ -21,7 +21,7 @@ from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.util.units import parse_keep
 from tests.alarms.test_keeper import PHONE
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.alarms.test_problem_notifier import report_own_problems
 from tests.replication.harness import Cluster, cluster
 from tests.replication.membership.test_divergence import make_replica
@@ -171,7 +171,7 @@ def notify(made: Cluster) -> None:
 
 def messages(made: Cluster, seconds: int) -> list[str]:
     made.run_for(1_000 * seconds)
-    return [text for text, _ in told(made) if "space" in text]
+    return [text for text, _ in notifications(made) if "space" in text]
 
 
 @three

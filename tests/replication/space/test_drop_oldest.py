@@ -25,7 +25,7 @@ from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.reclaim import GARBAGE_PART
 from raftberry.internal.v1 import peer_pb2
 from tests.alarms.test_keeper import PHONE
-from tests.alarms.test_node_problems import told
+from tests.alarms.test_node_problems import notifications
 from tests.alarms.test_problem_notifier import report_own_problems
 from tests.replication.harness import Cluster, Machine, cluster
 from tests.replication.retention.test_keeper import _Serving, submit, times_of
@@ -451,13 +451,13 @@ def test_the_alarm_targets_hear_once_that_new_readings_replace_old_ones(house: H
         house.checkpoint()
         house.checkpoint()
         made.run_for(80_000)
-    ((text, is_problem),) = told(made)
+    ((text, is_problem),) = notifications(made)
     assert is_problem
     assert "new readings replace the oldest on all nodes" in text
     core.reconfigure(OPTIONS)
     house.leave_free(made.leader, ROOMY)
     made.run_for(80_000)
-    assert [is_problem for _, is_problem in told(made)] == [True, False]
+    assert [is_problem for _, is_problem in notifications(made)] == [True, False]
 
 
 @alone
