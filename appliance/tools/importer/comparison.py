@@ -107,7 +107,10 @@ class Comparison:
         for stored, indexes, rows in (
             self._matches(series.key, readings, step_ns, is_raw=True) if may_overlap else ()
         ):
-            is_equal = self._are_equal(readings.at(rows), _as_shown(stored, applied), indexes)
+            if applied:
+                is_equal = self._are_converted(readings.at(rows), stored, indexes, applied)
+            else:
+                is_equal = self._are_equal(readings.at(rows), stored, indexes)
             is_exact = readings.times[rows] == np.array(stored.time_unix_nano, np.int64)[indexes]
             between_count += len(stored.time_unix_nano) - len(rows)
             is_stored[rows[is_equal & is_exact]] = True
@@ -138,7 +141,7 @@ class Comparison:
         for stored, indexes, rows in self._matches(series.key, readings, 1, is_raw=True):
             common = readings.at(rows)
             is_raw = self._are_equal(common, stored, indexes)
-            is_converted = self._are_equal(common, _as_shown(stored, conversions), indexes)
+            is_converted = self._are_converted(common, stored, indexes, conversions)
             masks = {
                 Values.RAW: is_raw & ~is_converted,
                 Values.CONVERTED: is_converted & ~is_raw,
@@ -179,6 +182,18 @@ class Comparison:
                     indexes = np.flatnonzero(readings.times[rows] == times)
                     yield found, indexes, rows[indexes]
 
+    @staticmethod
+    def _are_converted(
+        readings: Readings, stored: reading_pb2.Readings, indexes: NDArray[np.intp], conversions: Conversions
+    ) -> Mask:
+        """Return which readings are the stored ones after their conversion, or were imported as such before."""
+        values = np.array(stored.int_value or stored.value, np.float64)[indexes]
+        shown, ours = conversions.applied(readings.times, values), readings.numbers()
+        is_equal: Mask = (ours == shown) | (np.isnan(ours) & np.isnan(shown))
+        rest = ~is_equal
+        is_equal[rest] = conversions.shown_after_import(readings.times[rest], ours[rest]) == shown[rest]
+        return is_equal
+
     def _are_equal(self, readings: Readings, found: reading_pb2.Readings, indexes: NDArray[np.intp]) -> Mask:
         if found.text_value:
             pairs = zip(readings.bits.tolist(), indexes.tolist(), strict=True)
@@ -194,10 +209,3 @@ class Comparison:
             ours, theirs = readings.numbers(), np.array(found.value, np.float64)[indexes]
             is_equal = (ours == theirs) | (np.isnan(ours) & np.isnan(theirs))
         return is_equal
-
-
-def _as_shown(stored: reading_pb2.Readings, conversions: Conversions | None) -> reading_pb2.Readings:
-    if conversions is None:
-        return stored
-    values = np.array(stored.int_value or stored.value, np.float64)
-    return reading_pb2.Readings(value=conversions.applied(np.array(stored.time_unix_nano), values).tolist())

@@ -54,6 +54,13 @@ class Conversions:
             shown[is_within] = interval.converted(stored[is_within])
         return shown
 
+    def shown_after_import(self, times: Times, shown: Numbers) -> Numbers:
+        """Return the values as they are shown once they are undone and stored. A last digit may differ then."""
+        later = shown.copy()
+        for interval, is_within in self._parts(times):
+            later[is_within] = interval.converted(_stored_values(interval, shown[is_within]))
+        return later
+
     def undone(self, readings: Readings) -> Readings:
         """Return the readings that are shown as these. Raises FileRefused."""
         bits, is_exact = readings.bits.copy(), readings.is_exact.copy()
