@@ -1,9 +1,9 @@
-// Figures for people: numbers, dates and times by the browser's language and zone, units by the series.
+// Values for people: numbers, dates and times by the browser's language and zone, units by the series.
 
 /**
  * @import { DescribedSeries, HomeRow } from "#api"
- * @typedef {number | null | undefined} Figure
- * @typedef {Figure | string} Value a string stands for NaN, an infinity, or a whole number of more than 53 bits
+ * @typedef {number | null | undefined} MaybeNumber
+ * @typedef {MaybeNumber | string} Value a string stands for NaN, an infinity, or a whole number of more than 53 bits
  * @typedef {Partial<Pick<DescribedSeries, "unit" | "class" | "words" | "number_words" | "kind">>} Description
  */
 
@@ -53,7 +53,7 @@ const YEAR_MS = 365.25 * DAY_MS;
 const EXPONENT_ABOVE = 2 ** 53;
 const EXPONENT_BELOW = 1e-6;
 
-export const count = (/** @type {Figure} */ value) => (isNumber(value) ? whole.format(value) : MISSING);
+export const count = (/** @type {MaybeNumber} */ value) => (isNumber(value) ? whole.format(value) : MISSING);
 
 /** Return a count with its noun: "1 key", "2 keys". @param {number} value @param {string} singular */
 export const counted = (value, singular, plural = `${singular}s`) =>
@@ -62,7 +62,7 @@ export const counted = (value, singular, plural = `${singular}s`) =>
 /** Return names as "a, b, and c". @type {(names: string[]) => string} */
 export const list = lazy(() => new Intl.ListFormat("en")).format;
 
-/** @param {Figure} value */
+/** @param {MaybeNumber} value */
 export function compact(value) {
   if (!isNumber(value)) return MISSING;
   for (const [unit, size] of Object.entries({ G: 1e9, M: 1e6, k: 1e4 })) {
@@ -71,7 +71,7 @@ export function compact(value) {
   return (value < 10 ? atMostOne : whole).format(value);
 }
 
-/** @param {Figure} value */
+/** @param {MaybeNumber} value */
 export function bytes(value, digits = 0) {
   if (!isNumber(value)) return MISSING;
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -93,14 +93,14 @@ export function stored(journalBytes, storeBytes) {
   return `${bytes(journalBytes + storeBytes)}, ${bytes(journalBytes)} of it in the journal`;
 }
 
-/** @param {Figure} microseconds */
+/** @param {MaybeNumber} microseconds */
 export function latency(microseconds) {
   if (!isNumber(microseconds) || microseconds <= 0) return MISSING;
   if (microseconds >= 1e6) return `${oneDecimal.format(microseconds / 1e6)} s`;
   return microseconds < 1000 ? `${Math.round(microseconds)} µs` : `${oneDecimal.format(microseconds / 1000)} ms`;
 }
 
-/** @param {Figure} seconds */
+/** @param {MaybeNumber} seconds */
 export function duration(seconds) {
   if (!isNumber(seconds)) return MISSING;
   const days = Math.floor(seconds / 86400);

@@ -47,7 +47,7 @@ export function warningOf(answers) {
 /** Return an answer with the caveats of its RMS in place of its own. @param {ChartAnswer} answer */
 export const withRmsCaveats = (answer) => ({ ...answer, caveats: answer.rms_caveats ?? [] });
 
-/** Return an answer with only the caveats that make its figures estimates. @param {ChartAnswer} answer */
+/** Return an answer with only the caveats that make its statistics estimates. @param {ChartAnswer} answer */
 export const withEdgeCaveats = (answer) => ({
   ...answer,
   caveats: answer.edge_caveats ?? answer.caveats.filter(({ reason }) => reason === "estimated"),

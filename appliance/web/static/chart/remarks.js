@@ -27,9 +27,9 @@ function sourceOf({ title: name, rolled_ms, kept_from_ms, fills_gaps, bars, kind
   const kept = kept_from_ms ? `Readings of ${name} are kept from ${moments.format(kept_from_ms)}.` : "";
   if (!rolled_ms?.length) return kept;
   const rhythms = rolled_ms.map((width) => RHYTHMS[width] ?? `${width / 60e3}-minute`).join(" and ");
-  const figures = `its ${rhythms} ${rms || (bars && kind === "meter") ? "roll-ups" : "averages"}`;
-  if (fills_gaps) return `Where ${name} has no readings, the chart uses ${figures}.`;
-  return kept ? `${kept} Before that, the chart uses ${figures}.` : `${name} has only ${figures} left.`;
+  const source = `its ${rhythms} ${rms || (bars && kind === "meter") ? "roll-ups" : "averages"}`;
+  if (fills_gaps) return `Where ${name} has no readings, the chart uses ${source}.`;
+  return kept ? `${kept} Before that, the chart uses ${source}.` : `${name} has only ${source} left.`;
 }
 
 /** @param {ChartAnswer} answer */

@@ -1,4 +1,4 @@
-// The card of a series below the chart: its names, its figures in the span, and what can be done with it.
+// The card of a series below the chart: its names, its statistics in the span, and what can be done with it.
 
 import * as format from "../format.js";
 import { live } from "../live.js";
@@ -10,7 +10,7 @@ import { breakable, Button, Dot, toast } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { ownName } from "../ui/series-picker.js";
 import { barName, barText, hasBars } from "./bars.js";
-import { figuresToShow } from "./chart-figures.js";
+import { statisticsToShow } from "./chart-statistics.js";
 import { CorrectButton, Corrections } from "./correcting/list.js";
 import { billOf, money, sumOf, unpricedText } from "./costs.js";
 import { hasTimeline, lasting, moments, statesOf } from "./timeline.js";
@@ -20,7 +20,7 @@ import { hasTimeline, lasting, moments, statesOf } from "./timeline.js";
  * @import { Drawn } from "./lines.js"
  */
 
-const FIGURES_MAX = 12;
+const STATISTICS_MAX = 12;
 const CHANGES_SHOWN = 10;
 
 /**
@@ -33,18 +33,18 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStru
   const { answer } = drawn;
   const { sensor, metric, title } = answer;
   const [hasTable, setHasTable] = useState(false);
-  const figures = figuresToShow(drawn, chart.per);
+  const statistics = statisticsToShow(drawn, chart.per);
   // The charges per day belong to the chart, because meters may share them.
   const cost = answer.costs ? sumOf(answer.costs.priced) : null;
   if (answer.costs && cost !== null) {
     const note = unpricedText(billOf([answer], chart.now));
-    figures.splice(1, 0, {
+    statistics.splice(1, 0, {
       name: answer.costs.is_sold ? "Earned" : "Cost of the use",
       value: money(answer.costs.is_sold ? -cost : cost, answer.costs.currency),
       note: note && `+ ${note}`,
     });
   }
-  const restCount = figures.length - FIGURES_MAX;
+  const restCount = statistics.length - STATISTICS_MAX;
   const alarm = async () =>
     (await import("../alarms/alarm-form.js").catch(reloadIfOutdated)).editAlarm({ series: { sensor, metric } });
   const edit = async () => (await import("../home/edit.js").catch(reloadIfOutdated)).editSeries({ sensor, metric });
@@ -97,7 +97,7 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStru
       <h2>${drawn.look !== "timeline" && html`<${Dot} colour=${drawn.colour} />`}<span>${breakable(title)}</span></h2>
       ${ownName(answer)}
     </header>
-    <dl>${figures.slice(0, FIGURES_MAX).map((figure) => figureLine(figure, showExtreme))}</dl>
+    <dl>${statistics.slice(0, STATISTICS_MAX).map((statistic) => statisticLine(statistic, showExtreme))}</dl>
     <p class="hint">${restCount > 0 && `${restCount} more held for a shorter time.`}</p>
     <div class="series-actions">${isStored ? actions : removeButton}</div>
     <${Corrections} drawn=${drawn} showsStruck=${showsStruck} onShowStruck=${onShowStruck} />
@@ -106,8 +106,8 @@ export function SeriesCard({ drawn, chart, onChange, onRemove, onShow, showsStru
   </section>`;
 }
 
-/** @param {import("./chart-figures.js").Figure} figure @param {(extreme: Extreme) => void} show */
-const figureLine = ({ name, value, note, colour, extreme }, show) => html`<div>
+/** @param {import("./chart-statistics.js").Statistic} statistic @param {(extreme: Extreme) => void} show */
+const statisticLine = ({ name, value, note, colour, extreme }, show) => html`<div>
   <dt>${colour && html`<${Dot} colour=${colour} />`}<bdi>${name}</bdi></dt>
   <dd>${value}${note && html`<small>${note}</small>`}</dd>
   ${

@@ -1,4 +1,4 @@
-// The timeline of a state or a text: its panel and its figures.
+// The timeline of a state or a text: its panel and its statistics.
 
 import * as format from "../format.js";
 import { cssColour, plainColour } from "../plot.js";
@@ -176,7 +176,7 @@ function paint({ ctx, bbox, valToPos }, intervals, states) {
 
 /**
  * Return how long each state held.
- * @param {Drawn<"timeline">} drawn @returns {import("./chart-figures.js").Figure[]}
+ * @param {Drawn<"timeline">} drawn @returns {import("./chart-statistics.js").Statistic[]}
  */
 export function durationsOf(drawn) {
   const states = statesOf(drawn);

@@ -1,4 +1,4 @@
-// The figures above a plot: what its meters come to, what that has cost, and how both compare with the earlier period.
+// The statistics above a plot: what its meters come to, what that cost, and how both compare with the earlier period.
 
 import { distinct, limitsOf } from "../digits.js";
 import * as format from "../format.js";
@@ -7,7 +7,7 @@ import { html } from "../ui/preact.js";
 import { stacksOf } from "./bars.js";
 import { spanText } from "./caption.js";
 import { warningOf, withEdgeCaveats, withRmsCaveats } from "./caveats.js";
-import { figuresOf, rmsOfWindows } from "./chart-figures.js";
+import { statisticsOf, rmsOfWindows } from "./chart-statistics.js";
 import { billedOf, billOf, billText, costText, money, sumOf, unpricedText } from "./costs.js";
 import { amountOf, hasRms, isPower, isSold, ofBars, quantityOf } from "./units.js";
 
@@ -66,15 +66,15 @@ function coverageOf(drawn, { range: [begin, end], now }) {
 }
 
 /**
- * @param {string} name @param {Drawn[]} drawn @param {(answer: ChartAnswer) => number | null} figureOf
+ * @param {string} name @param {Drawn[]} drawn @param {(answer: ChartAnswer) => number | null} statisticOf
  * @param {format.Description} description @param {Chart} chart @returns {Total}
  */
-function totalOf(name, drawn, figureOf, description, chart) {
-  const amount = sumOf(drawn.map(({ answer }) => figureOf(answer)));
-  const before = sumOf(drawn.map(({ earlier }) => earlier && figureOf(earlier.same)));
+function totalOf(name, drawn, statisticOf, description, chart) {
+  const amount = sumOf(drawn.map(({ answer }) => statisticOf(answer)));
+  const before = sumOf(drawn.map(({ earlier }) => earlier && statisticOf(earlier.same)));
   // A share says nothing about a temperature.
-  const isAmount = figureOf === amountOf;
-  const among = isAmount ? [] : [before, ...figuresOf(drawn[0].answer)];
+  const isAmount = statisticOf === amountOf;
+  const among = isAmount ? [] : [before, ...statisticsOf(drawn[0].answer)];
   const text = distinct(before, description, { among });
   const comparison = against(
     isAmount && drawn.every(isComparable) ? amount : null,
@@ -150,17 +150,17 @@ function lastRms(name, answer) {
   return { name, value: last, notes: [low !== high && `${low} to ${high}`], isLast: true, key: keyOf(answer) };
 }
 
-/** @param {Chart} chart @param {boolean} hasLines whether lines have a figure without a comparison too */
+/** @param {Chart} chart @param {boolean} hasLines whether lines have a statistic without a comparison too */
 export function totalsOf(chart, hasLines = false) {
   const { drawn, isStacked } = chart;
   const stacks = stacksOf(drawn, isStacked).map((stack) =>
     totalOf(nameOf(stack, drawn), stack, amountOf, ofBars(stack[0].answer), chart),
   );
   const lines = drawn.filter(({ look, earlier }) => look === "line" && (earlier || hasLines));
-  const figures = lines.map((series) => {
+  const statistics = lines.map((series) => {
     const { answer } = series;
-    const named = (/** @type {string} */ figure) =>
-      drawn.length > 1 ? `${answer.title}: ${figure === "RMS" ? figure : figure.toLowerCase()}` : figure;
+    const named = (/** @type {string} */ statistic) =>
+      drawn.length > 1 ? `${answer.title}: ${statistic === "RMS" ? statistic : statistic.toLowerCase()}` : statistic;
     if (isPower(answer) || answer.kind === "meter")
       return totalOf(named("Total"), [series], amountOf, ofBars(answer), chart);
     if (series.earlier && hasRms(answer)) {
@@ -173,7 +173,7 @@ export function totalsOf(chart, hasLines = false) {
       const ofMean = { ...series, answer: withEdgeCaveats(answer) };
       return totalOf(named("Mean"), [ofMean], ({ time_mean }) => time_mean, answer, chart);
     }
-    const found = figuresOf(answer);
+    const found = statisticsOf(answer);
     const write = (/** @type {format.Value} */ value) =>
       distinct(value, answer, { among: found, limits: limitsOf(answer) });
     const [low, , high, last] = found.map(write);
@@ -187,7 +187,7 @@ export function totalsOf(chart, hasLines = false) {
       key: keyOf(answer),
     };
   });
-  return [...stacks, ...figures, ...billedOf(drawn, isStacked).flatMap((billed) => costOf(billed, chart))];
+  return [...stacks, ...statistics, ...billedOf(drawn, isStacked).flatMap((billed) => costOf(billed, chart))];
 }
 
 /**
@@ -197,14 +197,14 @@ export function totalsOf(chart, hasLines = false) {
 export function Totals({ chart, hasLines, silences = [] }) {
   const { isRunning } = chart;
   /** @type {Total[]} */
-  const figures = totalsOf(chart, hasLines);
+  const statistics = totalsOf(chart, hasLines);
   const silenceLines = [];
   for (const { key, title, text } of silences) {
-    const own = figures.find((figure) => figure.key === key);
+    const own = statistics.find((statistic) => statistic.key === key);
     if (own) own.warning = `⚠\u00a0${text}`;
     else silenceLines.push(html`<p class="silences">⚠\u00a0<bdi>${title}</bdi>: ${text}</p>`);
   }
-  const totals = figures.map(
+  const totals = statistics.map(
     ({ name, value, warning, notes, isLast }) => html`<div class=${isLast && warning ? "stale" : null}>
       <dt><bdi>${name}</bdi>${isRunning && !isLast && " so far"}</dt>
       <dd>

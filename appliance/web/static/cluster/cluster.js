@@ -48,10 +48,10 @@ const GRAPHS = [
 ];
 
 /**
- * Return whether a node reports figures. One that takes no part sends zeros, which would look like lost readings.
+ * Return whether a node reports statistics. One that takes no part sends zeros, which would look like lost readings.
  * @param {ObservedStatus} status
  */
-const hasFigures = (status) => !["founding", "joining", "quarantined", "removed", "starting"].includes(status.role);
+const hasStatistics = (status) => !["founding", "joining", "quarantined", "removed", "starting"].includes(status.role);
 
 export default function ClusterPage() {
   useLive();
@@ -61,7 +61,7 @@ export default function ClusterPage() {
   const best = leaderStatus(live) ?? own;
   const names = live.names();
   return html`<h1 class="sr">Cluster</h1>
-    ${hasFigures(best) && html`<${Tiles} best=${best} names=${names} />`}
+    ${hasStatistics(best) && html`<${Tiles} best=${best} names=${names} />`}
     <${Problems} receivers=${receivers} />
     <ul class="grid nodes" aria-label="Nodes">
       ${names.map((name) => html`<${NodeCard} key=${name} name=${name} best=${best} />`)}
@@ -89,9 +89,9 @@ function Tiles({ best, names }) {
   ];
   return html`<section class="grid tiles" aria-label="Summary">
     ${tiles.map(
-      ([label, figure, note]) => html`<div class="card tile">
+      ([label, statistic, note]) => html`<div class="card tile">
         <div class="label">${label}</div>
-        <div class="figure">${figure}</div>
+        <div class="figure">${statistic}</div>
         <div class="note">${note}</div>
       </div>`,
     )}
@@ -141,7 +141,7 @@ function NodeCard({ name, best }) {
   const isGone = isUnreachable && (live.isSilent(name) || status?.role === "quarantined");
   // A change of the members needs a majority.
   const mayChange = isGone && !live.isNew && live.statusOf(live.own)?.has_quorum;
-  const facts = [...progressOf(name, catchUp), ...(status && hasFigures(status) ? factsOf(status, best) : [])];
+  const facts = [...progressOf(name, catchUp), ...(status && hasStatistics(status) ? factsOf(status, best) : [])];
   return html`<li class=${isUnreachable ? "card node away" : "card node"}>
     <h3><${Dot} colour=${live.colourOf(name)} />${name}<span class="pill ${look}">${label}</span></h3>
     ${live.isSilent(name) && html`<p class=${isUnreachable ? "why" : "muted"}>${lackOfStatus(name, isUnreachable)}</p>`}
@@ -169,7 +169,7 @@ function pillOf(state, role, isCopy) {
   return role ? [role, ROLE_LOOKS[role] ?? "warn"] : [state, "good"];
 }
 
-/** Say why a node's figures are old or missing. @param {string} name @param {boolean} isUnreachable */
+/** Say why a node's statistics are old or missing. @param {string} name @param {boolean} isUnreachable */
 function lackOfStatus(name, isUnreachable) {
   if (!live.statusOf(name)) return `${live.own} has no status from it.`;
   const ago = format.ago(live.silentSince(name));

@@ -51,7 +51,7 @@ function iconOf(row) {
  * Return the amount and the note of a row. A meter shows what it counted today, and notes its total.
  * @param {Row} row
  */
-function figuresOf(row) {
+function statisticsOf(row) {
   const value = countedToday(row, curveOf(row)?.today, row.now_ms);
   // A meter that has been silent since yesterday has not counted 0 today.
   if (value === null || (row.silence && (row.time_ms ?? 0) < midnight(row.now_ms)))
@@ -68,7 +68,7 @@ function figuresOf(row) {
 /** @param {ValueProps} props */
 export function ValueRow({ row, children }) {
   const { curve, warning, attributes } = useRow(row, { look: "value", countsToday: true });
-  const { amount, note } = figuresOf(row);
+  const { amount, note } = statisticsOf(row);
   return html`<li ...${attributes}>
     <span class="label">
       <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>${breakable(row.name)}</a>
@@ -85,7 +85,7 @@ export function ValueRow({ row, children }) {
  */
 function MainValue({ row, heading, label, age, children }) {
   const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true });
-  const { amount, note } = figuresOf(row);
+  const { amount, note } = statisticsOf(row);
   const icon = iconOf(row);
   const badge = classes("badge", `${icon}-badge`, isActive(format.newest(row)) && "active");
   return html`<div ...${attributes}>

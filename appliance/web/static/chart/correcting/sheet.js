@@ -35,8 +35,8 @@ export const correct = (props) => openDialog(html`<${Sheet} ...${props} />`);
 const nanoOf = (/** @type {number} */ time_ms) => BigInt(Math.round(time_ms)) * 1_000_000n;
 const rangeOf = (/** @type {Mark} */ { start, end }) => [start, end].map((time) => millisecondsOf(`${time}`));
 
-/** Return the figure by which a correction is judged. @param {ChartAnswer} answer */
-function figureOf(answer) {
+/** Return the statistic by which a correction is judged. @param {ChartAnswer} answer */
+function statisticOf(answer) {
   if (answer.kind === "meter") return `total ${format.described(answer.increase, answer)}`;
   const values = [answer.values, answer.min, answer.max].flat().filter((value) => typeof value === "number");
   if (!values.length || answer.timeline) return "";
@@ -149,7 +149,7 @@ function Sheet({ drawn, chart, span, values }) {
     <${WishFields} values=${form.values} answer=${answer} mark=${mark} old=${old} onOld=${onOld} />
     <${ErrorLine} error=${refusal && sentence(refusal.description || refusal.message)} />
     <div class="after" hidden=${!result} aria-busy=${!after.isCurrent}>
-      <p role="status"><strong>After</strong> ${result && figureOf(result.answer)}</p>
+      <p role="status"><strong>After</strong> ${result && statisticOf(result.answer)}</p>
       <${SmallPlot} shown=${result} colour="var(--good)" label="The chart after the correction" />
       ${result?.corrections.map((correction) => html`<p class="hint">${sentenceOf(correction, name)}</p>`)}
     </div>
@@ -157,7 +157,7 @@ function Sheet({ drawn, chart, span, values }) {
   return html`<${Dialog} title=${`Correct ${title}`}>
     <div class="correcting">
       <div class="now">
-        <p><strong>Now</strong> ${now.answer && figureOf(answer)}<small>${spanText(range)}</small></p>
+        <p><strong>Now</strong> ${now.answer && statisticOf(answer)}<small>${spanText(range)}</small></p>
         <button type="button" aria-label="Zoom out" onClick=${() => zoom(ZOOM_FACTOR)}>−</button>
         <button type="button" aria-label="Zoom in at the mark" onClick=${() => zoom(1 / ZOOM_FACTOR)}>+</button>
       </div>

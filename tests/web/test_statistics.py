@@ -24,7 +24,7 @@ def said(folder: Path, expression: str, **environment: str) -> object:
       import * as format from "./format.js";
       import {{ countedToday, isSwitch, midnight, warningOf }} from "./series.js";
       import {{ distinct }} from "./digits.js";
-      import {{ figuresToShow }} from "./chart/chart-figures.js";
+      import {{ statisticsToShow }} from "./chart/chart-statistics.js";
       import {{ activity, pathOf }} from "./home/curve.js";
       const answer = () => {expression};
     """
@@ -108,9 +108,9 @@ def test_a_value_has_more_digits_only_where_the_usual_ones_mislead(tmp_path: Pat
     assert said(tmp_path, script) == "|".join(text for *_, text in cases)
 
 
-def test_the_figures_of_a_line_differ_if_it_moves(tmp_path: Path) -> None:
+def test_the_statistics_of_a_line_differ_if_it_moves(tmp_path: Path) -> None:
     script = """[[780.241151, 780.241273], [19.0625, 22.3125]].map(([span_min, span_max]) =>
-      figuresToShow({ answer: { values: [span_min, span_max], span_min, span_max, caveats: [] } })
+      statisticsToShow({ answer: { values: [span_min, span_max], span_min, span_max, caveats: [] } })
         .map(({ value }) => value))"""
     assert said(tmp_path, script) == [
         ["780.24115", "780.24121", "780.24127", "780.24127"],
@@ -176,8 +176,8 @@ def test_the_table_of_a_chart_is_exact_for_large_integers(tmp_path: Path) -> Non
     answer = {"step_ms": 0, "values": values, "exact": {"values": list(map(str, values))}}
     answer["exact"] |= {"span_min": "9", "span_max": str(2**60 + 1), "span_last": str(2**53 + 1)}
     script = f"""
-      import {{ figuresOf }} from "./chart/chart-figures.js";
-      const answer = () => figuresOf({as_script(answer)});
+      import {{ statisticsOf }} from "./chart/chart-statistics.js";
+      const answer = () => statisticsOf({as_script(answer)});
     """
     assert run_script(tmp_path, script) == [
         "9",
@@ -189,7 +189,7 @@ def test_the_table_of_a_chart_is_exact_for_large_integers(tmp_path: Path) -> Non
 
 
 def test_an_rms_that_lacks_dropped_readings_is_marked(tmp_path: Path) -> None:
-    script = """figuresToShow({ look: "line", answer: {
+    script = """statisticsToShow({ look: "line", answer: {
       kind: "measurement", step_ms: 1, times_ms: [0, 1], min: [-1, -9], mean: [0, 0], max: [1, 9], last: [1, 1],
       rms: [null, 7], span_rms: 7, caveats: [], rms_caveats: [{ reason: "dropped", start: 0, end: 1 }],
     } }).filter(({ note }) => note).map(({ name, note }) => `${name} ${note}`).join()"""

@@ -1,4 +1,4 @@
-// The figures of a series in a span: what its readings come to.
+// The statistics of a series in a span: what its readings come to.
 
 import { barName } from "./bars.js";
 import { warningOf, withEdgeCaveats, withRmsCaveats } from "./caveats.js";
@@ -9,7 +9,7 @@ import { durationsOf, hasTimeline } from "./timeline.js";
 
 /**
  * @import { Drawn } from "./lines.js"
- * @typedef {{ name: string, value: string, note?: string, colour?: string, extreme?: import("#api").Extreme | null }} Figure
+ * @typedef {{ name: string, value: string, note?: string, colour?: string, extreme?: import("#api").Extreme | null }} Statistic
  */
 
 const METER_DIGITS = 7;
@@ -26,7 +26,7 @@ function meanOf(values) {
  * Return minimum, mean, maximum, last value and increase.
  * @param {Drawn["answer"]} answer
  */
-export function figuresOf(answer) {
+export function statisticsOf(answer) {
   // An integer above 2^53 comes as text.
   const { step_ms, values, mean, increase, span_min, span_max, span_last } = { ...answer, ...answer.exact };
   const points = [...((step_ms ? mean : values) ?? [])].filter((value) => value !== null);
@@ -42,8 +42,8 @@ export function rmsOfWindows({ rms = [] }) {
   return known.length ? [Math.min(...known), Math.max(...known), known[known.length - 1]] : [];
 }
 
-/** @param {Drawn["answer"]} answer @returns {Figure[]} */
-function rmsFigures(answer) {
+/** @param {Drawn["answer"]} answer @returns {Statistic[]} */
+function rmsStatistics(answer) {
   if (!hasRms(answer)) return [];
   const [, highest] = rmsOfWindows(answer);
   const values = { RMS: answer.span_rms, ...(highest !== undefined && { "Highest RMS": highest }) };
@@ -51,45 +51,45 @@ function rmsFigures(answer) {
   return Object.entries(values).map(([name, value]) => ({ name, value: onLine(value, answer), note }));
 }
 
-/** @param {Drawn} drawn @param {string} per the width of bars @returns {Figure[]} */
-export function figuresToShow(drawn, per) {
+/** @param {Drawn} drawn @param {string} per the width of bars @returns {Statistic[]} */
+export function statisticsToShow(drawn, per) {
   const { answer } = drawn;
-  const [low, mean, high, last, increase] = figuresOf(answer);
+  const [low, mean, high, last, increase] = statisticsOf(answer);
   const durations = hasTimeline(drawn) ? durationsOf(drawn) : [];
   if (answer.kind === "state")
-    return durations.map((figure) => ({ ...figure, note: `${figure.note} ${warningOf([answer])}`.trim() }));
+    return durations.map((statistic) => ({ ...statistic, note: `${statistic.note} ${warningOf([answer])}`.trim() }));
   if (last === null) return durations;
   const { edges_ms: edges = [], counted = [], mean: barMean = null, highest = null } = answer.bars ?? {};
   const amount = (/** @type {number | null} */ value) => format.described(value, ofBars(answer));
-  const barFigures = [
+  const barStatistics = [
     ...(barMean === null ? [] : [{ name: `Mean per ${per}`, value: amount(barMean) }]),
     ...(highest === null
       ? []
       : [{ name: `Highest ${per}`, value: amount(counted[highest]), note: barName(per, edges[highest]) }]),
   ];
   if (answer.kind !== "meter") {
-    const figures = Object.entries(
+    const statistics = Object.entries(
       answer.bars ? { Mean: mean, Last: last } : { Minimum: low, Mean: mean, Maximum: high, Last: last },
     );
     const extremes = new Map(Object.entries({ Minimum: answer.lowest, Maximum: answer.highest }));
     const energy = { name: "Energy", value: format.described(answer.energy_kwh, ENERGY), note: warningOf([answer]) };
     const estimate = warningOf([withEdgeCaveats(answer)]);
     return [
-      ...rmsFigures(answer),
-      ...figures.map(([name, value]) => ({
+      ...rmsStatistics(answer),
+      ...statistics.map(([name, value]) => ({
         name,
         value: onLine(value, answer),
         note: name === "Last" ? "" : estimate,
         extreme: extremes.get(name),
       })),
       ...(typeof answer.energy_kwh === "number" ? [energy] : []),
-      ...barFigures,
+      ...barStatistics,
       ...durations,
     ];
   }
   return [
     { name: "Total", value: format.described(increase, answer), note: warningOf([answer]) },
-    ...barFigures,
+    ...barStatistics,
     {
       name: answer.meter_kind === "amount" ? "Last" : "Meter reading",
       value: format.scaled(last, answer, METER_DIGITS),
