@@ -37,20 +37,21 @@ END_FIGURES: Final = ("first", "last")
 
 INCREASE_FIGURE: Final = "increase"
 BASIS_FIGURE: Final = "basis"
+METER_FIGURES: Final = (INCREASE_FIGURE, BASIS_FIGURE)
 """The statistics that only the roll-ups of meters have: see tsdb/query/stored_increases.py."""
 
-TIME_MEAN_ENDING: Final = "-Weighted.mean"
-STDDEV_ENDING: Final = "-Stddev.mean"
-INCREASE_ENDINGS: Final = ("-Increase.count", "-Basis.count")
-END_ENDINGS: Final = ("-First.mean", "-Last.mean")
 _ENDINGS: Final = {
-    TIME_MEAN_FIGURE: TIME_MEAN_ENDING,
-    STDDEV_FIGURE: STDDEV_ENDING,
-    INCREASE_FIGURE: INCREASE_ENDINGS[0],
-    BASIS_FIGURE: INCREASE_ENDINGS[1],
-    **dict(zip(END_FIGURES, END_ENDINGS, strict=True)),
+    TIME_MEAN_FIGURE: "-Weighted.mean",
+    STDDEV_FIGURE: "-Stddev.mean",
+    INCREASE_FIGURE: "-Increase.count",
+    BASIS_FIGURE: "-Basis.count",
+    "first": "-First.mean",
+    "last": "-Last.mean",
 }
-"""They have the form of time zones, so a new one does not change `is_roll_up`, on which `apply` depends."""
+"""How the names of the *extra* statistics end, which not every roll-up has. They have the form of time zones, so a new
+one does not change `is_roll_up`, on which `apply` depends. Each has one hyphen."""
+
+_BY_ENDING: Final = {ending: name for name, ending in _ENDINGS.items()}
 
 ALL_FIGURES: Final = (*_ENDINGS, *ROLL_UP_FIGURES)
 
@@ -127,8 +128,12 @@ def glob_applies_to(glob: str, metric: str) -> bool:
 
 def figure_of(roll_up: str) -> str:
     """Return the statistic that a roll-up's metric holds, such as `mean` or `increase`."""
-    later = (figure for figure, ending in _ENDINGS.items() if roll_up.endswith(ending))
-    return next(later, roll_up.rpartition(".")[2])
+    return extra_figure_of(roll_up) or roll_up.rpartition(".")[2]
+
+
+def extra_figure_of(metric: str) -> str:
+    """Return the extra statistic that the end of a metric or a glob names, such as `first`, or else ""."""
+    return _BY_ENDING.get(metric[metric.rfind("-") :], "")
 
 
 def is_roll_up(metric: str) -> bool:
@@ -139,7 +144,7 @@ def is_roll_up(metric: str) -> bool:
 def rolled_from(metric: str, *, knows_ends: bool = True) -> tuple[str, Width | None]:
     """Parse the metric of a roll-up into its source metric and its width. Other metrics give (metric, None).
 
-    knows_ends: False for `apply` below features.V0_10, which takes END_ENDINGS for time zones.
+    knows_ends: False for `apply` below features.V0_10, which takes `-First` and `-Last` for time zones.
     """
     match = _ROLLED.fullmatch(metric) if SEPARATOR in metric else None
     if match is None:
@@ -151,6 +156,6 @@ def rolled_from(metric: str, *, knows_ends: bool = True) -> tuple[str, Width | N
         width = CalendarWidth(parse_step(count + unit), zone.replace(".", "/"))
     except ValueError:
         return metric, None
-    if (ending := _ENDINGS.get(figure_of(metric))) and (knows_ends or ending not in END_ENDINGS):
-        return source, rolled_from(metric.removesuffix(ending) + ".max")[1] or width
+    if (extra := extra_figure_of(metric)) and (knows_ends or extra not in END_FIGURES):
+        return source, rolled_from(metric.removesuffix(_ENDINGS[extra]) + ".max")[1] or width
     return source, width

@@ -22,7 +22,7 @@ from appliance.errors import (
     NotFound,
     limit_reached,
 )
-from appliance.names.roll_ups import INCREASE_ENDINGS, figure_of
+from appliance.names.roll_ups import METER_FIGURES, extra_figure_of, figure_of
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.forward.table import MarkTable
@@ -91,7 +91,7 @@ class CorrectionTable:
         A meter's increases give None too, because they are stored with their corrections already applied.
         """
         source, width = self._policies.rolled_from(metric)
-        if width is None or metric.endswith(INCREASE_ENDINGS):
+        if width is None or extra_figure_of(metric) in METER_FIGURES:
             return None
         return RollUpName(source, width, figure_of(metric), self._policies.zones.windows_of(width))
 
@@ -292,7 +292,7 @@ class CorrectionTable:
 
     def _is_increase(self, metric: str) -> bool:
         """Return whether a roll-up holds a meter's increases. They are stored with corrections applied."""
-        return metric.endswith(INCREASE_ENDINGS) and self._policies.rolled_from(metric)[1] is not None
+        return extra_figure_of(metric) in METER_FIGURES and self._policies.rolled_from(metric)[1] is not None
 
     def series_deleted(self, count: int, index: int, now: Now) -> None:
         """Delete the corrections of series that are now wholly gone, roll-ups included.

@@ -6,7 +6,7 @@ import pytest
 
 from appliance.errors import SeriesLimitReached
 from appliance.names.policies import Policy, RollUp
-from appliance.names.roll_ups import INCREASE_ENDINGS, ROLL_UP_FIGURES
+from appliance.names.roll_ups import METER_FIGURES, ROLL_UP_FIGURES, roll_up_metric
 from appliance.replication.retention import roll_ups
 from appliance.replication.retention.roll_up_refusals import RollUpRefusals
 from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
@@ -61,7 +61,8 @@ def test_increases_have_an_allowance_of_their_own() -> None:
             for end in ("", *(f"@1h.{one}" for one in ROLL_UP_FIGURES))
         ]
     )
-    keys = [key_of(sensor, f"gas@1h{ending}") for sensor in "abc" for ending in INCREASE_ENDINGS]
+    metrics = [roll_up_metric("gas", HOUR * MS, statistic) for statistic in METER_FIGURES]
+    keys = [key_of(sensor, metric) for sensor in "abc" for metric in metrics]
     limit.check(keys[:4])
     limit.add(keys[:4])
     assert limit.counted(is_text=False) == 2
