@@ -1,4 +1,4 @@
-// A series on the pages: its key, the way to its chart, and its warning.
+// A series on the pages: its name and key, the way to its chart, and its warning.
 
 import * as format from "./format.js";
 
@@ -12,6 +12,8 @@ const MINUTE_MS = 60e3;
 // A sensor's clock may be a little ahead.
 const AHEAD_MS = MINUTE_MS;
 
+/** Tell whether a metric or a search may name a roll-up, like `power@1h.max`. @param {string} text */
+export const mayNameRollUp = (text) => text.includes("@");
 /** @param {SeriesName} name */
 export const keyOf = ({ sensor, metric }) => `${sensor}\n${metric}`;
 /** @param {...string} keys */

@@ -1,12 +1,14 @@
 // Series of one quantity share an axis and a sum, so they get one unit.
 
+import { mayNameRollUp } from "../series.js";
+
 /** @import { ChartAnswer } from "#api" */
 
 export const ENERGY = { unit: "kWh" };
 
 /** Tell whether the owner may declare a series a meter. A roll-up has the kind of its source. @param {ChartAnswer} answer */
 export const mayBeMeter = (answer) =>
-  answer.exists && ["kWh", "m³"].includes(answer.base_unit) && !answer.metric.includes("@");
+  answer.exists && ["kWh", "m³"].includes(answer.base_unit) && !mayNameRollUp(answer.metric);
 
 /** @param {ChartAnswer} answer */
 export const isPower = (answer) => answer.energy_kwh !== undefined;

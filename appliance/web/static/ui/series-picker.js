@@ -2,6 +2,7 @@
 
 import { get } from "../call.js";
 import * as format from "../format.js";
+import { mayNameRollUp } from "../series.js";
 import { useAnswer, useId } from "./hooks.js";
 import { breakable, unbroken } from "./parts.js";
 import { html, useLayoutEffect, useState } from "./preact.js";
@@ -24,7 +25,7 @@ export const seriesLine = (row) =>
 
 /** Return the series that have the text in a name. Those that Home folds away or hides come last. @param {string} q */
 async function search(q) {
-  const found = await get("/api/v1/series", { q, limit: FOUND_MAX, rollups: Number(q.includes("@")) });
+  const found = await get("/api/v1/series", { q, limit: FOUND_MAX, rollups: Number(mayNameRollUp(q)) });
   const rank = (/** @type {ListedSeries} */ { hidden, diagnostic }) => 2 * Number(hidden) + Number(diagnostic);
   found.series.sort((a, b) => rank(a) - rank(b));
   return found;
