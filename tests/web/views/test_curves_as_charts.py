@@ -14,8 +14,7 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves
 from appliance.web.views.store_reads import ChartQueue, read_columns
 from tests.memory_node import NOW_NS, memory_node
-from tests.web.views.test_held import NAME
-from tests.web.views.test_rolled_means import roll_up
+from tests.web.views.uneven_sensors import NAME, roll_up
 from tests.web.web_port import spy_on_queries
 
 MINUTE_NS = 60 * SECOND_NS

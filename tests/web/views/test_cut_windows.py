@@ -11,8 +11,7 @@ from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.web.views.chart import FIGURES
 from appliance.web.views.store_reads import read_columns
-from tests.web.views import test_rolled_means
-from tests.web.views.test_held import BEGIN, DAY, HOUR
+from tests.web.views.uneven_sensors import BEGIN, DAY, HOUR, roll_up
 from tests.web.web_port import MS, get, store
 
 NAME = ("coldroom", "temperature")
@@ -30,12 +29,11 @@ def dips() -> dict[int, float]:
 
 
 @pytest.fixture
-async def rolled(node, monkeypatch, dips) -> None:
-    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
+async def rolled(node, dips) -> None:
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(DAY * MS, 0),))))
     readings = dict.fromkeys(range(BEGIN, BEGIN + 9 * DAY, HOUR), 5.0)
     await store(node, NAME, readings | dips | {PEAK: 29.0, KEPT_FROM + 2 * HOUR: -1.0})
-    await test_rolled_means.roll_up(node, BEGIN + 9 * DAY)
+    await roll_up(node, BEGIN + 9 * DAY, NAME)
     await node.commit(drop_readings([(*NAME, KEPT_FROM * MS)]))
 
 
@@ -87,13 +85,12 @@ async def test_the_band_of_a_span_that_cuts_a_window_agrees_with_its_marked_figu
 @pytest.mark.parametrize("peak", [2_000.0, -2_000.0])
 @pytest.mark.parametrize(("start_minute", "end_minute"), [(40, 240), (40, 3_600), (-3_600, 20)])
 async def test_the_extremes_enclose_a_mean_that_has_its_share_of_a_cut_window(
-    http, node, monkeypatch, start_minute: int, end_minute: int, peak: float, points: int
+    http, node, start_minute: int, end_minute: int, peak: float, points: int
 ) -> None:
-    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR * MS, 0),))))
     times, minute = range(BEGIN, BEGIN + 7 * DAY, HOUR // 6), HOUR // 60
     await store(node, NAME, {time: peak if PEAK <= time < PEAK + HOUR // 2 else 5.0 for time in times})
-    await test_rolled_means.roll_up(node, BEGIN + 7 * DAY)
+    await roll_up(node, BEGIN + 7 * DAY, NAME)
     await node.commit(drop_readings([(*NAME, KEPT_FROM * MS)]))
     asked = {"start": PEAK + start_minute * minute, "end": PEAK + end_minute * minute, "points": points}
     answer = await get(http, "chart", sensor=NAME[0], metric=NAME[1], timezone="UTC", **asked)
@@ -113,13 +110,12 @@ async def test_a_long_span_marks_a_cut_window_only_if_it_holds_an_extreme(
 
 
 @pytest.mark.parametrize("minutes", [(60,), (10, 60), (120, 180)], ids=str)
-async def test_the_figures_of_a_line_are_those_of_a_single_total(http, node, monkeypatch, minutes) -> None:
+async def test_the_figures_of_a_line_are_those_of_a_single_total(http, node, minutes) -> None:
     rng = random.Random(str(minutes))
-    monkeypatch.setattr(test_rolled_means, "NAME", NAME)
     widths = tuple(RollUp(count * HOUR // 60 * MS, 0) for count in minutes)
     await node.commit(set_policy(Policy("*", "*", 0, widths)))
     await store(node, NAME, {time: rng.random() for time in range(BEGIN, BEGIN + 3 * DAY, HOUR // 6)})
-    await test_rolled_means.roll_up(node, BEGIN + 3 * DAY)
+    await roll_up(node, BEGIN + 3 * DAY, NAME)
     await node.commit(drop_readings([(*NAME, (BEGIN + 2 * DAY + HOUR // 2) * MS)]))
     for _ in range(30):
         start = rng.randrange(BEGIN, BEGIN + 2 * DAY, HOUR // 6)

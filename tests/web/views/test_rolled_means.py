@@ -7,25 +7,22 @@ import pytest
 from appliance.errors import SeriesLimitReached
 from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import METER_FIGURES, ROLL_UP_FIGURES, roll_up_metric
-from appliance.replication.retention import roll_ups
-from appliance.replication.retention.roll_up_refusals import RollUpRefusals
-from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
+from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.limit import SeriesLimit
-from tests.memory_node import MemoryNode
-from tests.web.views.test_held import BEGIN, DAY, HOUR, MINUTE, NAME, chart, heat_pump, inverter, kettle
+from tests.web.views.uneven_sensors import (
+    BEGIN,
+    DAY,
+    HOUR,
+    MINUTE,
+    NAME,
+    chart,
+    heat_pump,
+    inverter,
+    kettle,
+    roll_up,
+)
 from tests.web.web_port import MS, store
-
-
-async def roll_up(node: MemoryNode, until_ms: int) -> None:
-    while True:
-        await node.commit(mark_roll_ups([NAME]))
-        job = roll_ups.RollUpJob([NAME], until_ms * MS)
-        prepared = roll_ups.prepare(job, node.state, node.core.store, RollUpRefusals(node.clock))
-        for operation in roll_ups.compute(job, prepared):
-            await node.commit(operation)
-        if not job.again:
-            return
 
 
 @pytest.mark.slow
@@ -58,7 +55,7 @@ def test_increases_have_an_allowance_of_their_own() -> None:
         [
             key_of(sensor, f"gas{end}")
             for sensor in "ab"
-            for end in ("", *(f"@1h.{one}" for one in ROLL_UP_FIGURES))
+            for end in ("", *(f"@1h.{statistic}" for statistic in ROLL_UP_FIGURES))
         ]
     )
     metrics = [roll_up_metric("gas", HOUR * MS, statistic) for statistic in METER_FIGURES]
@@ -89,5 +86,5 @@ async def test_energy_from_means_is_an_estimate(node, http) -> None:
     await node.commit(set_policy(Policy("*", "*", 0, (RollUp(HOUR * MS, 0),))))
     await roll_up(node, BEGIN + 8 * DAY)
     await node.commit(drop_readings([(*NAME, (BEGIN + 6 * DAY) * MS)]))
-    said = [(one["reason"], one["start"], one["end"]) for one in (await chart(http))["caveats"]]
+    said = [(caveat["reason"], caveat["start"], caveat["end"]) for caveat in (await chart(http))["caveats"]]
     assert said == [("estimated", BEGIN, BEGIN + 6 * DAY)]
