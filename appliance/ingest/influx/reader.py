@@ -3,7 +3,7 @@
     measurement[,tag=value]... field=value[,field=value]... [time]
 
 This module reads a line alone, and so defines the grammar and the errors. slices.py reads many lines at once, and
-leaves the odd ones to it.
+leaves the irregular ones to it.
 
 Invariant: a line is taken whole or set aside whole, but for a text that cannot be stored. Readings keep their order.
 Loop thread only. One step of `read` holds the loop for some milliseconds at most, whatever the body is.
@@ -175,9 +175,9 @@ class LineReader:
             self._texts += lines.texts
             self._text_bytes += end - self.cursor
         columns: tuple[Column, ...] = lines.fields, lines.times, lines.bits
-        if lines.is_odd.any():
-            numbers = yield from self._read_odd_lines(lines)
-            kept = (~lines.is_odd[lines.line_numbers]).nonzero()[0]
+        if lines.is_irregular.any():
+            numbers = yield from self._read_irregular_lines(lines)
+            kept = (~lines.is_irregular[lines.line_numbers]).nonzero()[0]
             indexes = lines.line_numbers[kept].searchsorted(numbers)
             columns = tuple(
                 np.insert(column[kept], indexes, more)
@@ -189,17 +189,17 @@ class LineReader:
         self.reading_count += len(columns[0])
         self.cursor = max(self.cursor, end)
 
-    def _read_odd_lines(self, lines: LineSlice) -> Steps[list[int]]:
+    def _read_irregular_lines(self, lines: LineSlice) -> Steps[list[int]]:
         """Parse one by one the lines of a slice that the column parser could not.
 
         Return the line number of each reading.
 
-        After a stray quote, a line may end elsewhere than the slice has it. The next lines are then odd too.
+        After a stray quote, a line may end elsewhere than the slice has it. The next lines are then irregular too.
         """
         # Memoryviews, because lists would take 40 times the size of a slice of short lines.
         starts = (lines.line_starts() + self.cursor).data
         numbers: list[int] = []
-        for number in lines.is_odd.nonzero()[0].data:
+        for number in lines.is_irregular.nonzero()[0].data:
             if starts[number] < self.cursor:
                 continue
             self.cursor = starts[number]
@@ -207,7 +207,7 @@ class LineReader:
             while following == number or (following < len(starts) and starts[following] != self.cursor):
                 yield from self._read_line()
                 following = bisect_left(starts, self.cursor, following)
-            lines.is_odd[number:following] = True
+            lines.is_irregular[number:following] = True
             numbers += [number] * (len(self._cells) // 3 - len(numbers))
         return numbers
 

@@ -3,8 +3,8 @@
 The quoted texts are taken out first. The spaces, commas, equals signs and newlines that remain are *separators*. They
 cut the slice into words, and the two around a word show what it is.
 
-Invariant: a line gives the readings that reader.py gives when it reads the line alone, or it is marked as odd. This
-holds for each line that begins where the reader would begin one. Loop thread only.
+Invariant: a line gives the readings that reader.py gives when it reads the line alone, or it is marked as irregular.
+This holds for each line that begins where the reader would begin one. Loop thread only.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ _SEPARATOR_COUNT: Final = 5
 _SEPARATORS: Final = np.zeros(256, np.uint8)
 _SEPARATORS[list(b" ,=")] = _SPACE, _COMMA, _EQUALS
 
-_ODD, _HEAD, _NAME, _VALUE, _TIME = range(5)
-_ROLES: Final = np.full((_SEPARATOR_COUNT, _SEPARATOR_COUNT), _ODD, np.uint8)
+_IRREGULAR, _HEAD, _NAME, _VALUE, _TIME = range(5)
+_ROLES: Final = np.full((_SEPARATOR_COUNT, _SEPARATOR_COUNT), _IRREGULAR, np.uint8)
 """The role of a word, by the separators before and after it."""
 
 _ROLES[_NEWLINE, _FIRST_SPACE] = _HEAD
@@ -58,7 +58,7 @@ _ROLES[_SPACE, _NEWLINE] = _TIME
 
 
 class LineSlice:
-    """Whole lines. After `read`, the columns have the readings of all lines, and those of odd lines are void."""
+    """Whole lines. After `read`, the columns have the readings of all lines, and those of irregular lines are void."""
 
     def __init__(self, lines: bytes) -> None:
         """Take the quoted texts out of `lines`, which must end with a newline."""
@@ -77,7 +77,7 @@ class LineSlice:
         self.fields = self.times = self.bits = self.line_numbers = np.empty(0, np.int64)
         """`line_numbers` has the line of each reading. A time of 0 is NO_TIME."""
 
-        self.is_odd = np.empty(0, np.bool_)
+        self.is_irregular = np.empty(0, np.bool_)
         """Whether each line must be read alone."""
 
     def line_starts(self) -> Column:
@@ -90,31 +90,31 @@ class LineSlice:
         return starts
 
     def read(self, unit_ns: int, vocabulary: Vocabulary, heads: dict[bytes, int]) -> Steps[None]:
-        """Parse the lines into the columns, and set `is_odd` for those that need the line-by-line parser.
+        """Parse the lines into the columns, and set `is_irregular` for those that need the line-by-line parser.
 
         Works in steps.
         """
         data, begins, ends, roles, lines = _words(self._lines)
         line_count = int(lines[-1]) + 1
-        is_odd = self.is_odd = np.zeros(line_count, np.bool_)
+        is_irregular = self.is_irregular = np.zeros(line_count, np.bool_)
         if b"#" in self._lines:
-            roles[(roles == _HEAD) & (data.take(begins) == ord("#"))] = _ODD
+            roles[(roles == _HEAD) & (data.take(begins) == ord("#"))] = _IRREGULAR
         if np.count_nonzero(roles) < len(roles):
-            is_odd[lines[roles == _ODD]] = True
-            roles[is_odd[lines]] = _ODD
-            is_odd &= ~self._is_empty()
+            is_irregular[lines[roles == _IRREGULAR]] = True
+            roles[is_irregular[lines]] = _IRREGULAR
+            is_irregular &= ~self._is_empty()
         at = (roles == _VALUE).nonzero()[0]
         if not len(at):
             return
         yield
         numbers = self.line_numbers = lines[at]
         if len(numbers) > FIELDS_MAX:
-            is_odd |= np.bincount(numbers, minlength=line_count) > FIELDS_MAX
-        types, self.bits, is_odd_value = values_at(data, begins[at], ends[at])
+            is_irregular |= np.bincount(numbers, minlength=line_count) > FIELDS_MAX
+        types, self.bits, is_irregular_value = values_at(data, begins[at], ends[at])
         if self._quoted:
-            self.texts, odd_texts = texts_of(self._quoted)
-            if odd_texts:
-                is_odd_value |= (types == STRING) & np.isin(self.bits, odd_texts)
+            self.texts, irregular_texts = texts_of(self._quoted)
+            if irregular_texts:
+                is_irregular_value |= (types == STRING) & np.isin(self.bits, irregular_texts)
         yield
         at -= 1
         name_numbers = yield from _name_numbers(data, begins.take(at), ends.take(at), numbers, vocabulary)
@@ -124,11 +124,11 @@ class LineSlice:
         head_numbers[lines[at]] = yield from _numbers(joined(data, begins[at], ends[at]), heads, add_head)
         head_numbers = head_numbers[numbers]
         self.fields = head_numbers + name_numbers + types
-        is_odd[numbers[is_odd_value | (head_numbers == 0) | (name_numbers == 0)]] = True
+        is_irregular[numbers[is_irregular_value | (head_numbers == 0) | (name_numbers == 0)]] = True
         times = np.zeros(line_count, np.int64)
         if len(at := (roles == _TIME).nonzero()[0]):
-            times[lines[at]], is_odd_time = times_at(data, begins[at], ends[at], unit_ns)
-            is_odd[lines[at[is_odd_time]]] = True
+            times[lines[at]], is_irregular_time = times_at(data, begins[at], ends[at], unit_ns)
+            is_irregular[lines[at[is_irregular_time]]] = True
         self.times = times[numbers]
 
     def _is_empty(self) -> Mask:

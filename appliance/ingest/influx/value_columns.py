@@ -1,7 +1,7 @@
 """The values and times of many lines at once, as columns.
 
-Invariant: a result is that of values.py, or it is marked as odd. The line of an odd value is read alone. Pure
-functions.
+Invariant: a result is that of values.py, or it is marked as irregular. The line of an irregular value is read alone.
+Pure functions.
 """
 
 from __future__ import annotations
@@ -67,20 +67,20 @@ def joined(data: Bytes, begins: Column, ends: Column) -> bytes:
 
 
 def values_at(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Column, Mask]:
-    """Parse the field values from `begins` to `ends`. Return their types, their bits, and a mask of the odd ones.
+    """Parse the field values from `begins` to `ends`. Return their types, their bits, and a mask of the irregular ones.
 
     The bits of a text are its index among the texts.
     """
     firsts = data.take(begins)
     types = np.maximum(_TYPE_BY_FIRST.take(firsts), _TYPE_BY_LAST.take(data.take(ends - 1)))
     bits = np.empty(len(begins), np.int64)
-    is_odd = ends - begins >= values.VALUE_BYTES_MAX
+    is_irregular = ends - begins >= values.VALUE_BYTES_MAX
     present = np.bincount(types).nonzero()[0].tolist()
     for field_type in present:
         at = (types == field_type).nonzero()[0] if len(present) > 1 else slice(None)
         bits[at], is_bad = _READERS[field_type](data, begins[at], ends[at])
-        is_odd[at] |= is_bad
-    return types, bits, is_odd
+        is_irregular[at] |= is_bad
+    return types, bits, is_irregular
 
 
 def _floats(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
@@ -115,8 +115,8 @@ def _any_floats(words: list[bytes]) -> list[float]:
 
 def _integers(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
     is_negative = data.take(begins) == ord("-")
-    numbers, is_odd = _digits(data, begins + is_negative, ends - 1)
-    return np.where(is_negative, -numbers, numbers), is_odd | (numbers < 0)
+    numbers, is_irregular = _digits(data, begins + is_negative, ends - 1)
+    return np.where(is_negative, -numbers, numbers), is_irregular | (numbers < 0)
 
 
 def _unsigned(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
@@ -143,11 +143,13 @@ _READERS: Final = {
 
 
 def times_at(data: Bytes, begins: Column, ends: Column, unit_ns: int) -> tuple[Column, Mask]:
-    """Parse the timestamps from `begins` to `ends`. Return them in Unix nanoseconds, and a mask of the odd ones."""
-    counts, is_odd = _digits(data, begins, ends)
+    """Parse the timestamps from `begins` to `ends`. Return them in Unix nanoseconds, and a mask of irregular ones."""
+    counts, is_irregular = _digits(data, begins, ends)
     units_ns = unit_ns or _AUTO_UNITS_NS[_AUTO_ENDS.searchsorted(counts, "right")]
     times = counts * units_ns
-    return times, is_odd | (counts < 0) | (counts > TIME_MAX // units_ns) | (times < values.YEAR_1970_NS)
+    return times, is_irregular | (counts < 0) | (counts > TIME_MAX // units_ns) | (
+        times < values.YEAR_1970_NS
+    )
 
 
 def _digits(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
@@ -161,8 +163,8 @@ def _digits(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
     windows: NDArray[np.void] = np.ndarray(len(data), f"V{width}", bytes(width) + data.data, strides=(1,))
     digits = windows[ends].view(np.uint8).reshape(-1, width) - np.uint8(ord("0"))
     digits *= _IS_DIGIT[:, -width:].take(lengths, axis=0, mode="clip")
-    is_odd = (lengths < 1) | (lengths > _DIGITS_MAX)
-    is_odd[(digits.ravel() > 9).nonzero()[0] // width] = True
+    is_irregular = (lengths < 1) | (lengths > _DIGITS_MAX)
+    is_irregular[(digits.ravel() > 9).nonzero()[0] // width] = True
     words = digits.view(np.uint64)
     for factor, shift, mask in _JOINS:
         words *= factor
@@ -172,7 +174,7 @@ def _digits(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
     for column in range(1, width // 8):
         numbers *= np.uint64(10**8)
         numbers += words[:, column]
-    return numbers.view(np.int64), is_odd
+    return numbers.view(np.int64), is_irregular
 
 
 def texts_of(quoted: list[bytes]) -> tuple[list[bytes], list[int]]:
