@@ -9,7 +9,7 @@ from appliance.api.calls import REQUEST_BYTES_MAX
 from appliance.api.connections import CONNECTIONS_MAX, IDLE_MS
 from appliance.api.server import UNREAD_CALLS_MAX
 from appliance.config.load import Config
-from appliance.mqtt.broker.server.strangers import STRANGERS_MAX
+from appliance.mqtt.broker.server.unauthenticated import UNAUTHENTICATED_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
 from appliance.mqtt.broker.sessions.subscriptions import SHARED_MAX, WILDCARD_MAX
 from appliance.names.from_tags import METRIC_BYTES_MAX
@@ -186,7 +186,7 @@ ROWS: Final = (
     ),
     (
         "[MQTT broker](mqtt.md#limits-of-the-broker)",
-        f"{limits.BROKER_CONNECTIONS_MAX:,} connections, and {STRANGERS_MAX:,} that have not logged in yet; "
+        f"{limits.BROKER_CONNECTIONS_MAX:,} connections, and {UNAUTHENTICATED_MAX:,} that have not logged in yet; "
         f"packets of {size(limits.BROKER_PACKET_BYTES_MAX)}; {limits.TOPIC_LEVELS_MAX} levels in a topic; "
         f"{CLIENT_ID_BYTES_MAX:,} bytes in a client id",
     ),

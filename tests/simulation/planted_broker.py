@@ -49,7 +49,7 @@ def retained_in_another_entry(patch: Patch) -> None:
 
 
 def reading_left_to_the_merge(patch: Patch) -> None:
-    """Let a named node store a retained value without its reading, as only a stand-in may."""
+    """Let a named node store a retained value without its reading, as only a fallback broker may."""
     rows = "() if kind is ItemKind.SPOOLED else readings"
     mutate(patch, Committer, "add", "backlog.add(changes, readings,", f"backlog.add(changes, {rows},")
 
@@ -75,7 +75,7 @@ def returning_device_passes_for_late(patch: Patch) -> None:
     patch.setattr(SpoolingCommitter, "note_client", lambda _: None)
 
 
-def stand_in_moves_its_readings(patch: Patch) -> None:
+def fallback_moves_its_readings(patch: Patch) -> None:
     """Move the readings of any lone node before one that it did not know, although that one is older."""
     patch.setattr(LateReadings, "_is_replaced", lambda *_: True)
 
@@ -87,7 +87,7 @@ def time_of_waking(patch: Patch) -> None:
 
 def repeated_value_not_stamped(patch: Patch) -> None:
     """Leave out a value that the state has, although a member may have stood in."""
-    mutate(patch, SpoolingCommitter, "check_majority", "self._stand_in_stamp = self._stamp", "pass")
+    mutate(patch, SpoolingCommitter, "check_majority", "self._fallback_stamp = self._stamp", "pass")
 
 
 def stale_id_hides_a_message(patch: Patch) -> None:

@@ -92,7 +92,7 @@ class House:
         self.world.run_until(lambda: moving.is_connected)
         self.wait(wait_ms)
 
-    def stand_in(self) -> Period:
+    def fallback(self) -> Period:
         """Cut a follower off and restart it, while `first` goes on in its epoch."""
         machine = next(each for each in self.others if process_of(each).core.role is not Role.LEADER)
         isolate(self.world, machine)
@@ -229,7 +229,7 @@ def test_a_reading_that_was_dated_ahead_does_not_outlast_its_time_on_a_slow_cloc
         serving = it.named()
         it.send()
         if is_from_spool:
-            lone = it.stand_in()
+            lone = it.fallback()
             it.connect(lone)
             lone.process.machine.clock.wall_offset_ns = 10 * SECOND_NS
             it.wait(1_500)
@@ -382,12 +382,14 @@ def last_node_acknowledges_and_is_killed() -> None:
 def lamp_repeats_its_value_after_a_split() -> None:
     with house(has_address=True) as it:
         it.retain(it.named(), 0)
-        alone = it.stand_in()
+        alone = it.fallback()
         it.retain(alone, 1)
         it.retain(it.named(), 0)
         it.mend()
         it.stored()
-        require(it.named().retained()[LAMP] == 0, "broker_retained", "the stand-in's older value has won")
+        require(
+            it.named().retained()[LAMP] == 0, "broker_retained", "the fallback broker's older value has won"
+        )
 
 
 def message_waits_at_the_serving_node_for_its_majority() -> None:
@@ -423,7 +425,7 @@ def qos_2_is_repeated_to_a_lone_node() -> None:
     """The named node holds the packet id. The lone one completes the message, and the meter uses that id again."""
     with house(acknowledges_alone=True, has_address=True) as it:
         it.connect(it.named(), it.meter, wait_ms=600)
-        alone = it.stand_in()
+        alone = it.fallback()
         send_unanswered(it)
         it.connect(alone, it.meter, wait_ms=600)
         it.connect(it.named(), it.meter, wait_ms=600)
@@ -434,7 +436,7 @@ def qos_2_returns_to_the_lone_node_that_had_it_first() -> None:
     """The named node misses the PUBREL, which the lone one answers."""
     with house(acknowledges_alone=True, has_address=True) as it:
         it.connect(it.named(), it.meter, wait_ms=600)
-        alone = it.stand_in()
+        alone = it.fallback()
         it.connect(alone, it.meter)
         send_unanswered(it)
         it.connect(it.named(), it.meter, wait_ms=0)
@@ -451,7 +453,7 @@ def lone_node_holds_a_packet_id_that_was_released() -> None:
         send_unanswered(it)
         # Only a later entry tells the follower's disk that the packet id is committed.
         it.retain(it.named(), 0)
-        alone = it.stand_in()
+        alone = it.fallback()
         it.connect(it.named(), it.meter, wait_ms=600)
         it.connect(alone, it.meter)
         require_meter_stored(it, it.meter.publish())
@@ -494,8 +496,8 @@ def qos_2_is_under_way_when_the_last_node_restarts() -> None:
         )
 
 
-def qos_2_is_completed_while_a_stand_in_has_it_in_flight() -> None:
-    """The stand-in's state is outdated. It must not send the message again when the subscriber comes to it."""
+def qos_2_is_completed_while_a_fallback_has_it_in_flight() -> None:
+    """The fallback's state is outdated. It must not send the message again when the subscriber comes to it."""
     with house(has_address=True) as it:
         it.connect(it.named(), it.hub, wait_ms=600)
         it.connect(it.named(), it.meter, wait_ms=600)
@@ -504,7 +506,7 @@ def qos_2_is_completed_while_a_stand_in_has_it_in_flight() -> None:
             it.wait(600)
             # Only a later entry tells the follower's disk that the packet id is committed.
             it.retain(it.named(), 0)
-        alone = it.stand_in()
+        alone = it.fallback()
         it.connect(it.named(), it.hub, wait_ms=600)
         assert not it.hub._held_ids
         it.connect(alone, it.hub, wait_ms=1_500)
@@ -514,7 +516,7 @@ def lone_node_confirms_a_repeat_and_is_lost() -> None:
     """The named node took the message in between and crashed. It has acknowledged nothing, so it owes nothing."""
     with house(acknowledges_alone=True, has_address=True) as it:
         it.connect(it.named(), it.meter, wait_ms=600)
-        alone = it.stand_in()
+        alone = it.fallback()
         it.connect(alone, it.meter)
         send_unanswered(it)
         isolate(it.world, it.first)
@@ -537,7 +539,7 @@ def lone_node_confirms_a_repeat_and_is_lost() -> None:
     [
         Bug(
             planted.qos_2_repeated_without_a_commit,
-            qos_2_is_completed_while_a_stand_in_has_it_in_flight,
+            qos_2_is_completed_while_a_fallback_has_it_in_flight,
             "broker_once",
         ),
         Bug(
@@ -553,7 +555,7 @@ def lone_node_confirms_a_repeat_and_is_lost() -> None:
         Bug(planted.spooled_readings_by_the_clock, clock_of_the_cut_off_node_is_ahead, "broker_latest"),
         Bug(planted.spooled_readings_by_the_clock, message_arrives_when_the_cable_returns, "broker_latest"),
         Bug(planted.returning_device_passes_for_late, device_returns_to_the_cut_off_node, "broker_latest"),
-        Bug(planted.stand_in_moves_its_readings, first_node_to_start_has_missed_a_reading, "broker_latest"),
+        Bug(planted.fallback_moves_its_readings, first_node_to_start_has_missed_a_reading, "broker_latest"),
         Bug(planted.no_overlay, power_is_cut_and_one_node_starts_with_an_old_clock, "broker_retained"),
         Bug(
             planted.lone_retained_dropped,
@@ -695,9 +697,9 @@ def test_a_node_whose_naming_is_its_last_entry_stands_in_after_a_power_cut() -> 
 
 @pytest.mark.parametrize("silence_ms", [0, 3_000], ids=["before spooling", "while spooling"])
 def test_a_reading_does_not_move_to_before_its_connection(silence_ms: int) -> None:
-    """The door comes back from a stand-in while `first` has its majority. That is replaced before its next commit."""
+    """The door comes back from a fallback while `first` has its majority. That is replaced before its next commit."""
     with house() as it:
-        it.connect(it.stand_in())
+        it.connect(it.fallback())
         it.send()
         it.wait(500)
         with patch.object(it.door, "publish"):
@@ -714,10 +716,10 @@ def test_a_reading_does_not_move_to_before_its_connection(silence_ms: int) -> No
         assert it.stored()[0] == last
 
 
-def test_a_message_that_waits_while_its_stand_in_catches_up_still_counts_as_taken_alone() -> None:
+def test_a_message_that_waits_while_its_fallback_catches_up_still_counts_as_taken_alone() -> None:
     """Its node did not know the other value when it arrived, so the checker must let that one stay retained."""
     with house() as it:
-        alone = it.stand_in()
+        alone = it.fallback()
         it.door.time_out()
         with patch.object(it.door, "publish"):
             it.connect(alone, wait_ms=1_500)

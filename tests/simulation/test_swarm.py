@@ -91,7 +91,7 @@ OFTEN = {
         "broker_acknowledged_qos_1",
         "broker_sent_again_qos_2",
         "broker_received_qos_2",
-        "broker_stand_ins",
+        "broker_fallbacks",
         "broker_operations_duplicate",
         "broker_checked_retained",
     ),

@@ -32,7 +32,7 @@ class LeaseReport(Struct, frozen=True, kw_only=True):
     """Whether the leader may name this node as the holder of the address."""
 
     held_epoch: int | None = None
-    """The epoch in which the node holds the address, or None. One that stands in has the last epoch that it knew."""
+    """The epoch in which the node holds the address, or None. A fallback has the last epoch that it knew."""
 
     obstacle: str = ""
     """The reason why the node cannot hold the address, or an empty text."""
@@ -41,7 +41,7 @@ class LeaseReport(Struct, frozen=True, kw_only=True):
     """Whether the leader may name this node where no address is in use."""
 
     served_epoch: int | None = None
-    """The epoch in which the node serves the broker, as the named node or as a stand-in without an address."""
+    """The epoch in which the node serves the broker, as the named node or as a fallback without an address."""
 
     closed_port_count: int = 0
     """The number of the broker's ports that the node cannot open, as when a Mosquitto has them."""

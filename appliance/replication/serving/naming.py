@@ -34,8 +34,8 @@ class Naming:
         if is_holding:
             return None
         holder = best_holder(able)
-        has_stand_in = holder is not None and holder.held_epoch == named.epoch
-        if current is not None and not has_stand_in and now_ns - self._healthy_ns < SILENCE_NS:
+        has_fallback = holder is not None and holder.held_epoch == named.epoch
+        if current is not None and not has_fallback and now_ns - self._healthy_ns < SILENCE_NS:
             return None
         # A node that has the address already keeps its connections. Devices may know the own address of a named node
         # that has restarted. The leader commits without a further hop.

@@ -22,7 +22,7 @@ SUBSCRIPTION_BYTES_MAX: Final = 16 * limits.MIB
 """The subscriptions of all persistent sessions, and the total size of their filters."""
 
 WILLS_MAX: Final = 2 * limits.BROKER_CONNECTIONS_MAX + limits.PERSISTENT_SESSIONS_MAX
-"""The wills of connected clients, of those that have not returned after a move, and those that wait for their delay."""
+"""The wills of connected clients, of those not yet back after a failover, and those that wait for their delay."""
 
 WILL_BYTES_MAX: Final = 16 * limits.MIB
 

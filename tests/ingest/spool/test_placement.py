@@ -85,7 +85,7 @@ async def test_the_time_that_a_device_gave_stays(source: int, seconds: int) -> N
 @pytest.mark.parametrize(
     "fields",
     [{"source": SpoolRecord.STAND_IN}, {"stamp": {"epoch": 1}}, {"cluster_id": 1}],
-    ids=["stand-in", "no successor", "another cluster"],
+    ids=["fallback broker", "no successor", "another cluster"],
 )
 @pytest.mark.parametrize("seconds", [-5, 15, 21, 5_000])
 async def test_only_a_replaced_node_moves_a_time_of_arrival(fields: dict[str, object], seconds: int) -> None:

@@ -492,7 +492,7 @@ def test_a_restored_cluster_does_not_take_an_address_that_is_in_use() -> None:
     assert holder_of(world).keeper.problem() == ""
 
 
-def test_a_stand_in_is_named_when_the_majority_returns_with_the_former_holder() -> None:
+def test_a_fallback_is_named_when_the_majority_returns_with_the_former_holder() -> None:
     world = World(3).with_address()
     last = others_of(world, holder_of(world))[-1]
     for machine in others_of(world, last):

@@ -44,7 +44,7 @@ class BrokerChecker(Checker):
         self._acknowledged: list[Sent] = []
         self._acknowledged_alone: list[tuple[Sent, Machine]] = []
         self._takers: dict[int, list[tuple[Machine, Callable[[], bool]]]] = {}
-        self._taken_by_stand_in: set[int] = set()
+        self._taken_by_fallback: set[int] = set()
         self._merged_at: dict[int, list[int]] = {}
         self._stored_at: dict[int, list[int]] = {}
         self._retained_at: dict[int, list[int]] = {}
@@ -144,8 +144,8 @@ class BrokerChecker(Checker):
         self.datings.setdefault(number, []).append(
             Dating(time_ns, process, process.machine.schedule.true_ns())
         )
-        if committer.is_stand_in:
-            self._taken_by_stand_in.add(number)
+        if committer.is_fallback:
+            self._taken_by_fallback.add(number)
         self.order.note_taken(self._sent[number], process, time_ns, committer, arrival)
 
     def topic_of(self, number: int) -> str:
@@ -233,12 +233,12 @@ class BrokerChecker(Checker):
         self.require_stored(sent)
 
     def require_stored(self, sent: Sent) -> None:
-        """Check that the log has a message. Only a stand-in may leave the reading to its merge.
+        """Check that the log has a message. Only a fallback broker may leave the reading to its merge.
 
         A message with its own time that is sent again gives no second reading, whichever way the first has taken.
         """
         entries = set(self._stored_at.get(sent.number, ()))
-        may_be_merged = sent.number in self._taken_by_stand_in or sent.number in self.own_times_ns
+        may_be_merged = sent.number in self._taken_by_fallback or sent.number in self.own_times_ns
         is_left_to_merge = may_be_merged and sent.number in self._merged_at
         is_logged = bool(entries) or is_left_to_merge
         require(is_logged, "broker_stored", f"the log lacks the reading of {sent}")

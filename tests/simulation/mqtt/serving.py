@@ -321,5 +321,5 @@ class Server:
             self._counts["named_while_serving"] += duty.epoch > self.period.committer.epoch
             self.period.committer.epoch = duty.epoch
         elif is_serving:
-            self._counts["periods" if duty.epoch else "stand_ins"] += 1
+            self._counts["periods" if duty.epoch else "fallbacks"] += 1
             self.period = Period(self.process, self.spool, self._schedule, self._rng, self._checker)

@@ -14,7 +14,7 @@ from appliance.host.tls_handshakes import TlsHandshakes
 from appliance.limits import KIB
 from appliance.mqtt.broker.server.logins import MqttLogin
 from appliance.mqtt.broker.server.ports import PortOptions
-from appliance.mqtt.broker.server.strangers import Strangers
+from appliance.mqtt.broker.server.unauthenticated import UnauthenticatedConnections
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.connection import MqttConnection
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, Way
@@ -44,7 +44,7 @@ class LinkServer(Protocol):
     """The server, as its links see it."""
 
     @property
-    def strangers(self) -> Strangers: ...
+    def unauthenticated(self) -> UnauthenticatedConnections: ...
 
     @property
     def handshakes(self) -> TlsHandshakes: ...
@@ -90,7 +90,7 @@ class SocketLink(asyncio.Protocol):
         return self._transport is not None and self._closing is None and not self._transport.is_closing()
 
     @property
-    def stranger(self) -> Sender:
+    def anonymous_sender(self) -> Sender:
         """The client as a sender for the record of arrivals, before its login, when only its address is known."""
         return Sender(Way.BROKER, address=self.host)
 
@@ -114,7 +114,7 @@ class SocketLink(asyncio.Protocol):
             else:
                 await self._server.handshakes.accept(accepted, self, self.port.tls(), timeout_s=HANDSHAKE_S)
         except OSError as error:
-            note_failed_handshake(self._server.arrivals, self.stranger, error)
+            note_failed_handshake(self._server.arrivals, self.anonymous_sender, error)
 
     def _end_opening(self, accepted: socket.socket) -> None:
         opening, self._opening = self._opening, None
@@ -132,12 +132,12 @@ class SocketLink(asyncio.Protocol):
         self._server.route(self)
 
     def data_received(self, data: bytes) -> None:
-        self._server.strangers.count_bytes(self, len(data))
+        self._server.unauthenticated.count_bytes(self, len(data))
         if not self.is_open:
             return
         if not self._has_spoken and data.startswith(_TLS_HELLO):
             self._server.arrivals.note_refusal(
-                self.stranger, Reason.ENCRYPTION, "it began TLS at the port without TLS"
+                self.anonymous_sender, Reason.ENCRYPTION, "it began TLS at the port without TLS"
             )
             self.abort()
             return

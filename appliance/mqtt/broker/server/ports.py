@@ -26,7 +26,7 @@ OPEN_FILES: Final = 16_384
 """The soft limit on open files that the broker asks for: its connections, and those that have not logged in."""
 
 BACKLOG: Final = 2_048
-"""The listen backlog. A whole house connects at once after a move."""
+"""The listen backlog. A whole house connects at once after a failover."""
 
 
 class PortOptions(Struct, frozen=True):

@@ -26,8 +26,8 @@ from appliance.mqtt.broker.server.logins import ANONYMOUS, MqttLogin, MqttLogins
 from appliance.mqtt.broker.server.passwords import PasswordChecker
 from appliance.mqtt.broker.server.period import Period
 from appliance.mqtt.broker.server.ports import BrokerPort, PortOptions
-from appliance.mqtt.broker.server.strangers import Strangers
 from appliance.mqtt.broker.server.troubles import Troubles
+from appliance.mqtt.broker.server.unauthenticated import UnauthenticatedConnections
 from appliance.mqtt.broker.sessions.admission import unavailable
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.interfaces import Denied
@@ -82,7 +82,7 @@ class BrokerServer:
         self._ending: set[asyncio.Task[None]] = set()
         self._ticker: asyncio.TimerHandle | None = None
         self._is_stopping = False
-        self.strangers = Strangers()
+        self.unauthenticated = UnauthenticatedConnections()
         self.handshakes = TlsHandshakes()
         self.arrivals = node.arrivals
         self._counts = BrokerCounts(arrivals=node.arrivals)
@@ -158,7 +158,7 @@ class BrokerServer:
             "reading_count": self._commit_counts.readings_stored + self._spool.merged_broker_readings,
             "refusal_counts": {
                 **{refusal.value: count for refusal, count in self._counts.refusals.items()},
-                "not_logged_in": self.strangers.dropped_count,
+                "not_logged_in": self.unauthenticated.dropped_count,
             },
         }
         if self._period is not None:
@@ -228,7 +228,7 @@ class BrokerServer:
             self._ticker = self._loop.call_later(aligned_delay_s(TICK_S), self._tick)
 
     def _is_replaying(self) -> bool:
-        """Return whether committed entries wait to be applied. Each might make a stand-in rebuild all its sessions."""
+        """Return whether committed entries wait to be applied. Each might make a fallback rebuild all its sessions."""
         return self._core.engine.applied_index < self._core.engine.commit_index
 
     def _tick(self) -> None:
@@ -273,7 +273,7 @@ class BrokerServer:
         link = SocketLink(self, port, address[0], accepted.getsockname()[0])
         self._links.add(link)
         link.begin(accepted)
-        self.strangers.add(link)
+        self.unauthenticated.add(link)
 
     def route(self, link: SocketLink) -> None:
         """Attach a link to the broker. Without one, refuse it if another node serves, or hold it for HOLD_S."""
@@ -282,7 +282,7 @@ class BrokerServer:
             link.attach(self._period.broker)
         elif self._serves_elsewhere(link) and (refusal := unavailable(bytes(link.first_bytes))) is not None:
             self._held.pop(link, None)
-            self.arrivals.note_refusal(link.stranger, Reason.UNAVAILABLE, SERVES_ELSEWHERE)
+            self.arrivals.note_refusal(link.anonymous_sender, Reason.UNAVAILABLE, SERVES_ELSEWHERE)
             link.write(refusal)
             link.close()
         elif self._held.setdefault(link, time.monotonic() + HOLD_S) <= time.monotonic():
@@ -320,7 +320,7 @@ class BrokerServer:
     def _answer_login(self, link: SocketLink, answer: Rights | Denied) -> None:
         login, link.login = link.login, None
         if isinstance(answer, Rights):
-            self.strangers.remove(link)
+            self.unauthenticated.remove(link)
         elif login is not None and link.connection is not None:
             self._note_refused(login, link.connection.client_id)
         if link.connection is not None:
@@ -338,4 +338,4 @@ class BrokerServer:
     def forget(self, link: SocketLink) -> None:
         self._links.discard(link)
         self._held.pop(link, None)
-        self.strangers.remove(link)
+        self.unauthenticated.remove(link)

@@ -35,7 +35,7 @@ CONNECT_NS: Final = 10 * SECOND_NS
 LOGIN_NS: Final = 60 * SECOND_NS
 """The timeouts for the CONNECT to arrive, and for its login to be checked.
 
-The second is long because all devices queue for their password checks after a move.
+The second is long because all devices queue for their password checks after a failover.
 """
 
 _LOGIN_REASONS: Final = {

@@ -158,7 +158,7 @@ def subscribe(
             if not options & unwanted and not topic_filter.startswith(SHARED_PREFIX):
                 wanted.append((topic_filter, subscription, parts.retained.version))
     if is_changed and session.number:
-        # A client that finds its session after a move does not subscribe again.
+        # A client that finds its session after a failover does not subscribe again.
         parts.commits.flush()
     answer(encode.suback(version, packet.packet_id, reasons))
     if wanted and len(parts.retained):

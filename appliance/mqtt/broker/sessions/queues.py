@@ -117,7 +117,7 @@ class Queues:
         self.delivery_count += 1
 
     def count_volatile(self, session: ClientSession, delivery: Delivery) -> None:
-        # The packet id of QoS 2 must outlive a move, or the client may take a later message for this one.
+        # The packet id of QoS 2 must outlive a failover, or the client may take a later message for this one.
         if delivery.qos == 2 and session.number:
             delivery.qos = 1
         session.delivery_count += 1

@@ -61,8 +61,8 @@ class Router:
 
         on_durable: is called after the commit, with whether the message had subscribers.
 
-        A client's QoS 2 message is enqueued at once, but sent only after the commit. Otherwise a move would make the
-        client send it again, and it would be delivered twice.
+        A client's QoS 2 message is enqueued at once, but sent only after the commit. Otherwise a failover would make
+        the client send it again, and it would be delivered twice.
         """
         if message.retain and not (publisher is not None and self._retained.postpone(message)):
             changes = [*changes, self._retain(message, publisher)]

@@ -130,7 +130,7 @@ class PublishSender:
         delivery = self._session.in_flight.get(packet.packet_id)
         is_accepted = packet.reason < ReasonCode.UNSPECIFIED_ERROR
         if delivery is None:
-            # After a move, a client may know of a packet that the durable state does not have.
+            # After a failover, a client may know of a packet that the durable state does not have.
             if isinstance(packet, PubRec) and is_accepted:
                 self._output.add_answer(encode.pubrel(self._version, packet.packet_id))
         elif isinstance(packet, PubAck) != (delivery.qos == 1):

@@ -25,10 +25,10 @@ from appliance.times.time_slice import Steps
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage, MqttWill
 
 RETURN_S: Final = 60
-"""The least time that a client has to return after a move."""
+"""The least time that a client has to return after a failover."""
 
 RETRY_S: Final = 30
-"""The time for a client to connect again once it has noticed a move. Home Assistant tries every 10 s."""
+"""The time for a client to connect again once it has noticed a failover. Home Assistant tries every 10 s."""
 
 WITHDRAWAL_NS: Final = SECOND_NS // 2
 """The time for which a withdrawn will stays stored, so that a client that returns at once writes nothing."""

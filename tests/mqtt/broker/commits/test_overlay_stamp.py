@@ -1,4 +1,4 @@
-"""The stamp with which a stand-in spools: the last operation that it knows, or the end of its own earlier epoch."""
+"""The stamp with which a fallback spools: the last operation that it knows, or the end of its own earlier epoch."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -21,7 +21,7 @@ from tests.state.broker.changes import retain
 
 
 @pytest.mark.parametrize("is_named", [False, True])
-async def test_a_stand_in_begins_when_it_has_replayed_its_log(
+async def test_a_fallback_begins_when_it_has_replayed_its_log(
     is_named: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with memory_cluster(1) as (node,):
@@ -59,7 +59,7 @@ async def test_a_port_counts_as_closed_while_another_program_has_it(monkeypatch:
         await server.stop()
 
 
-async def test_a_stand_in_ends_its_period_as_soon_as_another_node_has_written(
+async def test_a_fallback_ends_its_period_as_soon_as_another_node_has_written(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("appliance.mqtt.broker.server.server.TICK_S", 3_600)
@@ -79,7 +79,7 @@ async def test_a_stand_in_ends_its_period_as_soon_as_another_node_has_written(
         await server.stop()
 
 
-async def test_a_stand_in_ends_its_period_as_soon_as_a_snapshot_brings_another_nodes_writes(
+async def test_a_fallback_ends_its_period_as_soon_as_a_snapshot_brings_another_nodes_writes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("appliance.mqtt.broker.server.server.TICK_S", 3_600)

@@ -1,4 +1,4 @@
-"""One node's decision to serve the broker without being named, where no shared address is in use.
+"""One node's decision to be a fallback broker, which serves without being named, where no shared address is in use.
 
 Invariant: a node begins only after a restart in which it was the named one, or after a time without a majority. It ends
 soon after a majority is back, unless the leader names it. Loop thread only.
@@ -14,16 +14,16 @@ from appliance.replication.serving.lease_reports import SILENCE_NS
 from appliance.replication.serving.uncommitted import uncommitted_operations
 from raftberry.internal.v1.settings_pb2 import ServingNode
 
-STAND_IN_AFTER_NS: Final = 2 * SILENCE_NS
+FALLBACK_AFTER_NS: Final = 2 * SILENCE_NS
 """The time without a majority after which a node serves that was not named."""
 
 
-class StandIn:
+class Fallback:
     def __init__(self, node: NodeParts, now_ns: int) -> None:
         self._node = node
         self._started_ns = now_ns
         self._epoch: int | None = None
-        """The epoch that the node knew when it began to stand in for lack of a majority."""
+        """The epoch that the node knew when it became a fallback broker, for lack of a majority."""
 
         self._alone_ns = now_ns
         """Since when this node runs without a majority, and hears no node that would serve before it."""
@@ -32,7 +32,7 @@ class StandIn:
         self._is_named_in_log: bool | None = None
 
     def resume(self, now_ns: int) -> None:
-        """Restart the wait before standing in, because this process has hung and missed reports."""
+        """Restart the wait before becoming a fallback, because this process has hung and missed reports."""
         self._alone_ns = now_ns
 
     def end(self, now_ns: int) -> None:
@@ -49,7 +49,7 @@ class StandIn:
             self._lacked_majority_ns = now_ns
             if not self._is_first(view, named):
                 self._alone_ns = now_ns
-            elif self._epoch is None and now_ns - self._alone_ns >= STAND_IN_AFTER_NS:
+            elif self._epoch is None and now_ns - self._alone_ns >= FALLBACK_AFTER_NS:
                 self._epoch = named.epoch
         # After a restart without a majority, devices find the broker where they last found it.
         if now_ns - self._started_ns >= SILENCE_NS and self._was_named_last(named):
@@ -57,7 +57,7 @@ class StandIn:
         return self._epoch
 
     def _is_first(self, view: View, named: ServingNode) -> bool:
-        """Return whether this member is first in line to stand in, among the nodes whose reports it gets."""
+        """Return whether this member is the first choice as a fallback, among the nodes whose reports it gets."""
         # A report is a sign of life. A connection is none: a process that hangs keeps it.
         if view.number not in view.numbers:
             return False
@@ -70,7 +70,7 @@ class StandIn:
         return True
 
     def _must_end(self, now_ns: int, view: View, named: ServingNode, epoch: int) -> bool:
-        """Return whether to stop standing in, now that there is a majority: another node serves, or time is up.
+        """Return whether to end the fallback, now that there is a majority: another node serves, or time is up.
 
         The time limit is for a serving node whose reports do not arrive.
         """
