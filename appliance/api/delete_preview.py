@@ -168,7 +168,7 @@ async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDelet
                 statistics[info.sensor, source, width, span].append((info, its_span))
     for (_, source, width, _), series in statistics.items():
         # One statistic stands for the window. Those outside ROLL_UP_FIGURES also exist where no reading was.
-        info, its_span = min(series, key=lambda one: figure_of(one[0].metric) not in ROLL_UP_FIGURES)
+        info, its_span = min(series, key=lambda entry: figure_of(entry[0].metric) not in ROLL_UP_FIGURES)
         async for times in _without_readings(node, info, its_span, source, width):
             if not found.window_count or times[0] < found.oldest_unix_nano:
                 found.oldest_unix_nano = int(times[0])

@@ -94,7 +94,7 @@ async def delete_moved(node: AnyNode, names: Names, span: Span, *, is_text: bool
     Raises ConditionFailed if the series has gone back to its former holder, whose readings the span may have by now.
     """
     spans = await spans_to_delete(node, *names, span)
-    spans = [one for one in spans if (one[0].value_type is TEXT_TYPE) == is_text]
+    spans = [found for found in spans if (found[0].value_type is TEXT_TYPE) == is_text]
     if not any(is_matched for _, _, is_matched in spans):
         return
     # The windows go first, because a repeated call finds them only while the readings are there.
@@ -174,7 +174,7 @@ async def _cut_windows(node: AnyNode, info: SeriesInfo, span: Span) -> list[_Cut
     if series.imported:
         # No policy may compute these again. But queries would take them for readings that the series lacks.
         stored = node.state.corrections.roll_ups_of([series.names]).get(series.names, [])
-        widths += filter(None, (retention.policies.rolled_from(one.metric)[1] for one in stored))
+        widths += filter(None, (retention.policies.rolled_from(roll_up.metric)[1] for roll_up in stored))
     ends = max(span.first, series.first_time), min(span.last, series.last_time)
     dropped_before = series.dropped_before
     found: list[_CutWindow] = []

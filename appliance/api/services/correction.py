@@ -95,7 +95,9 @@ class CorrectionService(Service):
         forwarding_count = self._node.state.marks.corrected_count(*globs) if is_one else 0
         for begin in range(0, len(found) or 1, ITEMS_PER_MESSAGE):
             some = [
-                _message(one) for one in found[begin : begin + ITEMS_PER_MESSAGE] if is_wanted(*one.names)
+                _message(correction)
+                for correction in found[begin : begin + ITEMS_PER_MESSAGE]
+                if is_wanted(*correction.names)
             ]
             if some or not begin:
                 yield correction_pb2.ListCorrectionsResponse(
@@ -123,15 +125,15 @@ def _stored_equal(wanted: Correction, others: Sequence[Correction]) -> Correctio
     Raises ConditionFailed for a convert with the figures of a stored one in an overlapping span, as when a script with
     a relative time runs again. Both would apply. Other kinds do not add up.
     """
-    for one in others:
-        if replace(one, id=0).message_fields() == wanted.message_fields():
-            return one
-    for one in others if wanted.kind is CorrectionKind.CONVERT else ():
-        is_equal = (one.factor, one.offset) == (wanted.factor, wanted.offset)
-        if is_equal and one.span.meets(wanted.span.first, wanted.span.last):
+    for other in others:
+        if replace(other, id=0).message_fields() == wanted.message_fields():
+            return other
+    for other in others if wanted.kind is CorrectionKind.CONVERT else ():
+        is_equal = (other.factor, other.offset) == (wanted.factor, wanted.offset)
+        if is_equal and other.span.meets(wanted.span.first, wanted.span.last):
             raise ConditionFailed(
-                f"correction {one.id} already converts readings of this span in the same way: nothing was changed; "
-                f"give another span, or first type `sudo raftberry correction delete {one.id}`"
+                f"correction {other.id} already converts readings of this span in the same way: nothing was changed; "
+                f"give another span, or first type `sudo raftberry correction delete {other.id}`"
             )
     return None
 
@@ -173,7 +175,7 @@ async def _set_newest(node: AnyNode, change: ChangeCorrections, names: Names, ch
             bits = text_id(value.encode()) if isinstance(value, str) else bits_of_value(value)
             change.present.add(is_text=is_text, time_unix_nano=stored.time, bits=bits)
     roll_ups = node.state.corrections.roll_ups_of([names]).get(names, [])[-EVALUATED_ROLL_UPS_MAX:]
-    for metric, last_time in [(one.metric, one.last_time) for one in roll_ups]:
+    for metric, last_time in [(roll_up.metric, roll_up.last_time) for roll_up in roll_ups]:
         spec = QuerySpec(names[0], metric, descending=True, corrections=changed)
         newest = await first_result(node, replace(spec, start=last_time)) or await first_result(node, spec)
         window = change.windows.add(metric=metric, last_time_unix_nano=last_time)
@@ -240,7 +242,7 @@ async def first_time(node: AnyNode, names: Names, corrections: Corrections) -> i
     specs = [QuerySpec(*names), QuerySpec(*names, include_text=True, include_numbers=False)]
     if numbers is None or numbers.dropped_before > TIME_MIN:
         roll_ups = node.state.corrections.roll_ups_of([names]).get(names, [])
-        specs += [QuerySpec(*one.names) for one in roll_ups]
+        specs += [QuerySpec(*roll_up.names) for roll_up in roll_ups]
     firsts = [await first_result(node, replace(spec, corrections=corrections)) for spec in specs]
     return min((first.time for first in firsts if first), default=node.wall_ns())
 

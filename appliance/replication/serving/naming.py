@@ -40,7 +40,7 @@ class Naming:
         # A node that has the address already keeps its connections. Devices may know the own address of a named node
         # that has restarted. The leader commits without a further hop.
         restarted = next(
-            (one for one in able if one.member_id == named.member_id and one is not current), None
+            (report for report in able if report.member_id == named.member_id and report is not current), None
         )
         return (
             holder

@@ -159,6 +159,8 @@ class SenderRates:
     def _forget(self, since_ns: int) -> None:
         """Drop the senders that were quiet since `since_ns`. Clear a table that would still be half full."""
         answered = {key: time_ns for key, time_ns in self._answered_ns.items() if time_ns > since_ns}
-        addresses = {key: one for key, one in self._addresses.items() if one.answered_ns > since_ns}
+        addresses = {
+            key: address for key, address in self._addresses.items() if address.answered_ns > since_ns
+        }
         self._answered_ns = answered if len(answered) < REMEMBERED_MAX // 2 else {}
         self._addresses = addresses if len(addresses) < REMEMBERED_MAX // 2 else {}

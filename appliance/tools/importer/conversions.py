@@ -28,16 +28,18 @@ class Conversions:
     def __init__(self, sensor: str, metric: str, corrections: Iterable[Correction]) -> None:
         self._name = f"{sensor} {metric}"
         self._figure = figure_of(metric) if is_roll_up(metric) else ""
-        converts = tuple(one for one in corrections if one.kind is CorrectionKind.CONVERT)
+        converts = tuple(
+            correction for correction in corrections if correction.kind is CorrectionKind.CONVERT
+        )
         intervals = SeriesCorrections((sensor, metric), converts).intervals
         if self._figure == STDDEV_FIGURE:
             # Neither an offset nor a sign changes a deviation.
             intervals = tuple(
-                one._replace(conversions=tuple((abs(factor), 0.0) for factor, _ in one.conversions))
-                for one in intervals
+                interval._replace(conversions=tuple((abs(factor), 0.0) for factor, _ in interval.conversions))
+                for interval in intervals
             )
         is_converted = self._figure not in _UNCONVERTED_FIGURES
-        self._intervals = [one for one in intervals if one.conversions and is_converted]
+        self._intervals = [interval for interval in intervals if interval.conversions and is_converted]
 
     def __bool__(self) -> bool:
         return bool(self._intervals)

@@ -76,13 +76,16 @@ def checksums_of(kind: MeterKind, corrections: Sequence[Correction], begins: Tim
     A reading at a row's end closes it, so a correction there counts too.
     """
     sums = np.full(len(begins), zlib.crc32(kind.encode()), np.int64)
-    for one in corrections:
-        if one.kind is not CorrectionKind.CONTINUE:
+    for correction in corrections:
+        if correction.kind is not CorrectionKind.CONTINUE:
             numbers = (
-                np.inf if each is None else each for each in (one.min, one.max, one.factor, one.offset)
+                np.inf if each is None else each
+                for each in (correction.min, correction.max, correction.factor, correction.offset)
             )
-            touched = slice(ends.searchsorted(one.span.first), begins.searchsorted(one.span.last, "right"))
-            sums[touched] += zlib.crc32(struct.pack("<Bqq4d", one.kind, *one.span, *numbers))
+            touched = slice(
+                ends.searchsorted(correction.span.first), begins.searchsorted(correction.span.last, "right")
+            )
+            sums[touched] += zlib.crc32(struct.pack("<Bqq4d", correction.kind, *correction.span, *numbers))
     return sums & _CHECKSUM_MASK
 
 

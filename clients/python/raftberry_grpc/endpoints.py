@@ -92,10 +92,10 @@ def addresses_of(endpoint: str) -> list[str]:
         host, port = host_and_port(endpoint)
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         # Unlike the address itself, its numeric name has the interface of a link-local address.
-        hosts = [socket.getnameinfo(one[4], socket.NI_NUMERICHOST)[0] for one in found]
+        hosts = [socket.getnameinfo(info[4], socket.NI_NUMERICHOST)[0] for info in found]
     except (OSError, ConfigurationError) as error:
         raise NodeAbsent(f"{endpoint}: {UNRESOLVED}") from error
-    return [f"[{one}]:{port}" if ":" in one else f"{one}:{port}" for one in hosts]
+    return [f"[{address}]:{port}" if ":" in address else f"{address}:{port}" for address in hosts]
 
 
 def target_of(endpoint: str) -> str:
@@ -112,8 +112,8 @@ def target_of(endpoint: str) -> str:
         return endpoint
     # A URI has one address family. gRPC reaches a mapped IPv4 address also on a machine without IPv6.
     return "ipv6:" + ",".join(
-        quote(one, ":[]") if one.startswith("[") else "[::ffff:" + one.replace(":", "]:")
-        for one in addresses_of(endpoint)
+        quote(address, ":[]") if address.startswith("[") else "[::ffff:" + address.replace(":", "]:")
+        for address in addresses_of(endpoint)
     )
 
 
