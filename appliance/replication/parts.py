@@ -8,6 +8,7 @@ from typing import Protocol
 from appliance.consensus import ConsensusOptions, Engine, EventLog, LogImage
 from appliance.model import Member, MemberId
 from appliance.replication.clocks.cluster_clock import ClusterClock
+from appliance.replication.clocks.elapsed_clock import ElapsedClock
 from appliance.replication.identity import Self
 from appliance.replication.isolated_jobs import IsolatedJobs
 from appliance.replication.membership.contacts import Contacts
@@ -32,6 +33,7 @@ class NodeParts(Protocol):
     me: Self
     clock: Clock
     cluster_clock: ClusterClock
+    elapsed_clock: ElapsedClock
     options: NodeOptions
     consensus_options: ConsensusOptions
     workers: Workers

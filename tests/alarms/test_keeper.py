@@ -190,7 +190,7 @@ def test_a_leader_whose_clock_is_behind_judges_readings_by_the_majoritys_time(qu
         monotonic_ns=quick_home.clock.monotonic_ns,
         wall_ns=lambda: quick_home.clock.wall_ns() - 3_600 * SECOND_NS,
     )
-    core.clock = core.writes._clock = core.cluster_clock._clock = behind
+    core.clock = core.writes._clock = core.elapsed_clock._clock = core.cluster_clock._clock = behind
     quick_home.run_for(25 * SECOND_MS)
     submit(quick_home, set_alarm(replace(FREEZER, for_ns=0)))
     read(quick_home, -5.0)

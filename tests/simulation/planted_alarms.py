@@ -13,8 +13,8 @@ from appliance.alarms.jobs import AlarmJobs
 from appliance.alarms.keeper import AlarmKeeper
 from appliance.alarms.notifications import NotificationDelivery
 from appliance.consensus.confirmations import Confirmations
+from appliance.replication.clocks.elapsed_clock import ElapsedClock
 from appliance.replication.core import NodeCore
-from appliance.replication.writes.write_path import WritePath
 from appliance.state import producers
 from appliance.state.alarms import instances, operations
 from appliance.state.alarms.batches import AlarmBatches
@@ -128,12 +128,12 @@ def late_echoes_hide_an_outage(patch: Patch) -> None:
 
 def timers_stop_during_commits(patch: Patch) -> None:
     """Let a leader count the elapsed time from the end of each commit."""
-    mutate(patch, WritePath, "_answer_callers", "applied.term == self._proposed_term", "False")
+    mutate(patch, ElapsedClock, "applied", "applied.term == self._proposed_term", "False")
 
 
 def timers_count_twice(patch: Patch) -> None:
     """Let a leader count again what its last entry has counted."""
-    mutate(patch, WritePath, "_propose", "running_time()\n    self._set_idle_time(0)", "running_time()")
+    mutate(patch, ElapsedClock, "_note_proposal", "    self._set_idle_time(0)\n", "")
 
 
 def future_taken_for_present(patch: Patch) -> None:

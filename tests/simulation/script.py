@@ -219,10 +219,9 @@ class Stage:
     def propose_operation(self, machine: Machine, operation: command_pb2.Operation) -> None:
         batch = NextEntry()
         batch.add(operation.SerializeToString())
-        writes = process_of(machine).core.writes
-        elapsed_ns = writes.idle_ns()
-        writes._set_idle_time(0)
-        writes._proposed_term, writes._proposed_ns = writes._engine.term, machine.clock.monotonic_ns()
+        elapsed_clock = process_of(machine).core.elapsed_clock
+        elapsed_ns = elapsed_clock.idle_ns()
+        elapsed_clock._note_proposal()
         self.append(machine, batch.encode(time_unix_nano=machine.clock.wall_ns(), elapsed_ns=elapsed_ns))
 
     def append(self, machine: Machine, command: bytes) -> None:

@@ -46,11 +46,11 @@ class KeyExpiry:
             return
         if due := node.state.due_expirations():
             self._proposals.propose([expire_keys(due)])
-        elif node.writes.confirmed_idle_ns() >= wait_ns:
+        elif node.elapsed_clock.confirmed_idle_ns() >= wait_ns:
             self._proposals.propose([])
         else:
             now_ns = node.clock.monotonic_ns()
-            remaining_ns = wait_ns - node.writes.idle_ns()
+            remaining_ns = wait_ns - node.elapsed_clock.idle_ns()
             # Without a majority the idle time stands still, and it jumps when the majority returns.
             if remaining_ns > 0 and node.engine.had_majority_until_ns() >= now_ns:
                 self._job.wake_at(now_ns + remaining_ns)

@@ -19,7 +19,7 @@ REPORTED_LAG_NS: Final = 7 * DAY_NS
 def retention_now_ns(node: NodeParts) -> int:
     """Return retention's own time, by which policies measure the age of readings. It may lag the cluster's time."""
     cluster_ns = node.cluster_clock.wall_ns()
-    return node.state.retention.clock_after(cluster_ns, node.writes.running_time()).time_ns
+    return node.state.retention.clock_after(cluster_ns, node.elapsed_clock.running_time()).time_ns
 
 
 def lag_problem(node: NodeParts, table: PolicyTable | None = None) -> str:
