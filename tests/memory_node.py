@@ -248,7 +248,11 @@ class MemoryNode(Node):
     def _set_timer(self, now_ns: int) -> None:
         """Skip the delays by which the node batches or retries its work. They would never end."""
         core = self.core
-        ends_ns = [core.writes._job.due_ns, core.changes._job.due_ns, core.engine._deferral.ends_ns or 0]
+        ends_ns = [
+            core.writes._job.due_ns,
+            core.membership.changes._job.due_ns,
+            core.engine._deferral.ends_ns or 0,
+        ]
         if core.engine.is_leader and core.engine._core.sent_commit_index < core.engine.commit_index:
             core._announcement_job.wake()
         waits_ns = [end - now_ns for end in ends_ns if 0 < end - now_ns <= _SHORT_WAIT_NS]
@@ -317,7 +321,7 @@ async def memory_cluster(
     ]
     pairs = [(node, other) for node in nodes for other in nodes if other is not node]
     for node in nodes:
-        node.core.levels._own = level
+        node.core.membership.levels._own = level
     for node, other in pairs:
         assert other.core.check_hello(node.core.hello(other.core.me.member_id)) is None
         node.links[other.core.me.member_id] = CoreLinks(other.core, other)

@@ -60,7 +60,7 @@ INNER_ORDER = {
         "parts", "own_proposals", "clocks/entry_clock", "clocks/exchange",
         "upkeep/watch_history", "upkeep/retained_log",
         "membership/states", "membership/catch_up_progress", "membership/catch_up",
-        "upkeep", "integrity", "retention", "membership", "serving", "core",
+        "upkeep", "integrity", "retention", "membership", "serving", "assembly", "core",
     ],
     "alarms": ["", "notify"],
     "node": [

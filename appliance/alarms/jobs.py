@@ -20,7 +20,13 @@ class AlarmJobs:
         may_send = self.notifications.may_send
         self.heartbeats = Heartbeats(core, sender, may_send)
         self.node_problems = NodeProblems(
-            core, sender, may_send, core.lack_of_space, core.serving, core.replicas, core.catch_up
+            core,
+            sender,
+            may_send,
+            core.lack_of_space,
+            core.serving,
+            core.membership.replicas,
+            core.membership.catch_up,
         )
         # The owner must hear of a quarantine, in which all other jobs end.
         self.node_problems.job.outlives_stop = True

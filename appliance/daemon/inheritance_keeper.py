@@ -95,7 +95,7 @@ class InheritanceKeeper:
 
     def _sees_holder(self) -> bool:
         core = self._core
-        if core.me.superseded and not core.superseding.problem():
+        if core.me.superseded and not core.membership.superseding.problem():
             # The old members are about to stand by, which frees address and name.
             return False
         # An original whose SD card has changed boards leaves both to whoever was first, and only waits for the name.

@@ -64,7 +64,7 @@ class Rivals:
     def problems(self) -> list[Problem]:
         is_fresh = self._core.clock.monotonic_ns() - self._met_ns < PROBLEM_KEPT_NS
         # After a recovery, the links tell more about the same two clusters.
-        if self._met is None or not is_fresh or self._core.superseding.problem():
+        if self._met is None or not is_fresh or self._core.membership.superseding.problem():
             return []
         return [self._met]
 

@@ -581,7 +581,9 @@ async def _wait_for_replay(lifecycle: Lifecycle, parts: Parts) -> None:
 
     def is_over() -> bool:
         is_needless = (
-            core.receiver.is_finishing or bool(core.out_of_service_reason) or lifecycle.stopped.is_set()
+            core.snapshots.receiver.is_finishing
+            or bool(core.out_of_service_reason)
+            or lifecycle.stopped.is_set()
         )
         return applied_index() >= index or is_needless
 

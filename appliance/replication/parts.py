@@ -15,8 +15,7 @@ from appliance.replication.membership.contacts import Contacts
 from appliance.replication.options import NodeOptions
 from appliance.replication.pipeline import CommitPipeline
 from appliance.replication.scheduler import Scheduler
-from appliance.replication.snapshots.receiver import SnapshotReceiver
-from appliance.replication.snapshots.sender import SnapshotSender
+from appliance.replication.snapshots.transfers import SnapshotTransfers
 from appliance.replication.workers import Workers
 from appliance.replication.writes.outcome import Done
 from appliance.replication.writes.write_path import WritePath
@@ -31,6 +30,7 @@ class NodeParts(Protocol):
     """Shared parts of a node. Read them each time, because an installed snapshot replaces state and store."""
 
     me: Self
+    boot_count: int
     clock: Clock
     cluster_clock: ClusterClock
     elapsed_clock: ElapsedClock
@@ -48,8 +48,7 @@ class NodeParts(Protocol):
     events: EventLog
     contacts: Contacts
     writes: WritePath
-    sender: SnapshotSender
-    receiver: SnapshotReceiver
+    snapshots: SnapshotTransfers
     heard_ns: dict[MemberId, int]
     """Time of the last message from each peer."""
 

@@ -37,6 +37,6 @@ async def test_only_what_the_old_release_lacks_waits_for_the_upgrade() -> None:
     async with ticking_node(level=features.V0_9) as node:
         for operation in new:
             with pytest.raises(Overloaded, match="needs feature level 20"):
-                node.core.levels.check(operation)
+                node.core.membership.levels.check(operation)
         for operation in old:
-            node.core.levels.check(operation)
+            node.core.membership.levels.check(operation)

@@ -297,7 +297,7 @@ def test_a_device_revives_at_once_under_a_leader_whose_idle_time_was_lost() -> N
         made.connect()
         for name in (other.name, first.member.name):
             made.run_for(500)
-            made.leader.core.leadership_transfer.begin(name)
+            made.leader.core.membership.leadership_transfer.begin(name)
             made.run_for(500)
             submit(made, put())
         read("stat/plug")

@@ -41,7 +41,7 @@ class Restored:
             serving=self.machine.keeper,
             members={1: None},
             clock=Mock(monotonic_ns=lambda: 0),
-            superseding=Mock(problem=str),
+            membership=Mock(superseding=Mock(problem=str)),
             commit=self.commit,
             read_barrier=AsyncMock(),
         )
@@ -115,7 +115,7 @@ async def test_a_holder_of_the_name_counts_and_so_does_the_waiting_original(
 async def test_a_superseded_holder_counts_only_if_it_goes_on():
     restored = Restored(has_stranger=True, superseded=(0xABC,))
     assert await restored.ownership() is Ownership.PROVISIONAL
-    restored.node.superseding.problem = lambda: "there are two now"
+    restored.node.membership.superseding.problem = lambda: "there are two now"
     assert await restored.ownership() is Ownership.YIELDED
 
 

@@ -26,7 +26,7 @@ def test_only_a_replay_that_applies_entries_gets_more_time(
     core = SimpleNamespace(
         engine=SimpleNamespace(commit_index=3),
         state=SimpleNamespace(position=Position(1, 1)),
-        receiver=SimpleNamespace(is_finishing=False),
+        snapshots=SimpleNamespace(receiver=SimpleNamespace(is_finishing=False)),
         out_of_service_reason="",
     )
     lifecycle: Any = SimpleNamespace(notifier=Notifier(sent.append), stopped=asyncio.Event())
@@ -43,7 +43,7 @@ def test_only_a_replay_that_applies_entries_gets_more_time(
         assert len(sent) == 1
         assert not waiting.done()
         if is_replaced:
-            core.receiver.is_finishing = True
+            core.snapshots.receiver.is_finishing = True
         else:
             core.state.position = Position(3, 1)
         await asyncio.wait_for(waiting, 60)

@@ -331,7 +331,7 @@ async def test_after_an_upgrade_each_series_goes_on_with_the_first_thing_that_co
         await send(0, "hall", "attic")
         assert await stored(house) == {"rows x": [4, 5], "boards x": [4, 5]}
         with pytest.raises(Overloaded, match="needs feature level 20"):
-            node.core.levels.check(set_topic_keys(TopicKeys("rows")))
+            node.core.membership.levels.check(set_topic_keys(TopicKeys("rows")))
         await node.commit(raise_feature_level(features.V0_10))
         await send(1, "hall", "attic")
         await send(2, "attic", "hall")

@@ -226,8 +226,8 @@ async def test_a_stop_does_not_wait_for_a_checkpoint_that_never_ends(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runtime, "LAST_CHECKPOINT_S_MAX", 0)
-    monkeypatch.setattr(node.core.receiver, "_incoming", object())
-    monkeypatch.setattr(node.core.receiver, "abandon_if_overtaken", lambda: None)
+    monkeypatch.setattr(node.core.snapshots.receiver, "_incoming", object())
+    monkeypatch.setattr(node.core.snapshots.receiver, "abandon_if_overtaken", lambda: None)
     await asyncio.wait_for(node.stop(deadline_ns=0), 10)
     assert node.core.out_of_service_reason
 

@@ -269,7 +269,7 @@ def test_retention_drops_a_few_series_per_entry(by: str, monkeypatch: pytest.Mon
             policy = set_policy(Policy("*", "*", 3_600 * SECOND_NS))
             leader.core.submit(policy, made.clock.now_ns + 10**10, lambda _: None)
         else:
-            keeper = leader.core.retention
+            keeper = leader.core.retention.keeper
             keeper._work.evicted_drops = [Drop(f"s{number:04}", "m", now) for number in range(100)]
             keeper._job.wake()
         made.run_for(5_000)

@@ -202,7 +202,7 @@ def test_a_node_that_led_long_ago_can_lead_again() -> None:
         for _ in range(100):
             if first.core.engine.is_leader:
                 break
-            made.leader.core.leadership_transfer.begin(first.core.me.name)
+            made.leader.core.membership.leadership_transfer.begin(first.core.me.name)
             made.run_for(200)
         assert first.core.role is Role.LEADER
         made.run_for(1_000)
@@ -352,7 +352,7 @@ def test_a_transfer_to_a_node_that_is_gone_holds_no_write() -> None:
         leader, gone = made.elect(), made.followers[0]
         made.disconnect(member(leader), member(gone))
         with pytest.raises(NotApplied, match="not connected"):
-            leader.core.leadership_transfer.begin(gone.core.me.name)
+            leader.core.membership.leadership_transfer.begin(gone.core.me.name)
         outcomes = write(made, leader)
         made.settle()
         assert isinstance(outcomes[0], int)
@@ -365,11 +365,11 @@ def test_a_job_whose_entry_was_truncated_proposes_again_in_its_next_term() -> No
             made.disconnect(member(leader), member(other))
         for _ in range(10):
             leader.core.writes.propose_own([])
-        leader.core.key_expiry._proposals.propose([])
+        leader.core.retention.key_expiry._proposals.propose([])
         made.run_for(5_000)
         made.connect()
         made.run_for(1_000)
-        made.leader.core.leadership_transfer.begin(leader.core.me.name)
+        made.leader.core.membership.leadership_transfer.begin(leader.core.me.name)
         made.run_for(1_000)
         assert made.leader is leader
         leader.core.submit(put_key("k", b"v", ttl_seconds=1), deadline(made), lambda _: None)
@@ -398,21 +398,21 @@ def test_leadership_is_not_handed_to_a_node_that_does_not_answer(number: int) ->
         made.loses = lambda sender, *_: sender == member(silent)
         made.run_for(1_000)
         with pytest.raises(NotApplied, match="does not answer"):
-            leader.core.leadership_transfer.begin(silent.core.me.name)
-        assert leader.core.leadership_transfer.begin("") == member(other)
+            leader.core.membership.leadership_transfer.begin(silent.core.me.name)
+        assert leader.core.membership.leadership_transfer.begin("") == member(other)
 
 
 def test_a_node_that_did_not_take_over_is_not_asked_again_at_once() -> None:
     with cluster() as made:
         leader = made.elect()
         made.loses = lambda *message: message[2].HasField("timeout_now")
-        first = leader.core.leadership_transfer.begin("")
+        first = leader.core.membership.leadership_transfer.begin("")
         made.run_for(100)
-        assert leader.core.leadership_transfer.begin("") == first, "the attempt goes on"
+        assert leader.core.membership.leadership_transfer.begin("") == first, "the attempt goes on"
         outcomes = write(made, leader)
         made.run_for(600)
         assert isinstance(outcomes[0], int), "writes go on"
-        assert leader.core.leadership_transfer.begin("") != first
+        assert leader.core.membership.leadership_transfer.begin("") != first
 
 
 def commit(made: Cluster, machine: Machine) -> None:

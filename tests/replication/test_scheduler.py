@@ -310,7 +310,7 @@ def test_a_vote_that_a_full_send_queue_refuses_is_sent_again_within_a_heartbeat(
     with cluster() as made:
         leader, (candidate, voter) = made.elect(), made.followers
         made.refuses = lambda _sender, _receiver, frame: frame.HasField("vote")
-        leader.core.leadership_transfer.begin(candidate.core.me.name)
+        leader.core.membership.leadership_transfer.begin(candidate.core.me.name)
         made.run_for(20)
         assert voter.core.engine._promises.is_blocked
         made.refuses = lambda *_: False

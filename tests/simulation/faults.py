@@ -316,7 +316,7 @@ class Faults:
 
     def _ask_transfer(self, process: Process) -> None:
         try:
-            process.core.leadership_transfer.begin("")
+            process.core.membership.leadership_transfer.begin("")
         except NotApplied:
             return
         self.counts["transfer_sent"] += 1

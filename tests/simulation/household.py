@@ -125,7 +125,7 @@ class Phone(Struct):
 
         def begin() -> None:
             with suppress(NotApplied):
-                process.core.leadership_transfer.begin(self.rng.choice(targets))
+                process.core.membership.leadership_transfer.begin(self.rng.choice(targets))
 
         if targets:
             process.call(begin)

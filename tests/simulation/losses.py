@@ -256,7 +256,7 @@ class Losses:
                 continue
             if other.process is None or other.process.is_paused:
                 return False
-            known = other.process.core.peer_history.memory_of(machine.member_id)
+            known = other.process.core.membership.peer_history.memory_of(machine.member_id)
             if known.high_index <= held and known.boot_count <= boots:
                 return False
         return True

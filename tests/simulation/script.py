@@ -207,7 +207,7 @@ class Stage:
 
         def begin() -> None:
             with suppress(NotApplied):
-                process.core.leadership_transfer.begin(target.name if target else "")
+                process.core.membership.leadership_transfer.begin(target.name if target else "")
 
         process.call(begin)
 

@@ -598,7 +598,7 @@ def test_a_node_that_stands_in_after_a_restart_beats_its_own_last_write_which_it
         process = process_of(leader_of(it.world))
 
         def transfer_leadership() -> None:
-            process.core.leadership_transfer.begin(leader.name)
+            process.core.membership.leadership_transfer.begin(leader.name)
 
         if process.machine is not leader:
             process.call(transfer_leadership)

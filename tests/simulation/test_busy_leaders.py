@@ -116,4 +116,4 @@ def test_one_pause_of_the_process_is_no_delay() -> None:
         s.wait(30_000)
         s.resume(follower)
         s.wait(200)
-        assert 0 < process_of(follower).core.work_delay.stated_ns() < 300 * MILLISECOND_NS
+        assert 0 < process_of(follower).core.disk.work_delay.stated_ns() < 300 * MILLISECOND_NS

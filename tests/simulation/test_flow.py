@@ -104,7 +104,7 @@ def test_a_stall_during_a_catch_up_causes_no_snapshot_and_no_repetition() -> Non
         sent_count = entries_sent(s, new, old)
         s.wait(3_500)
         assert entries_sent(s, new, old) == sent_count
-        assert leader.sender.progress_of(old.member_id) is None
+        assert leader.snapshots.sender.progress_of(old.member_id) is None
         s.until(lambda: returned.log.last_index == leader.log.last_index, "converged")
         s.finish()
 
@@ -137,11 +137,11 @@ def test_a_paused_follower_that_has_dropped_its_entries_gets_them_again() -> Non
         s.patch.setattr(flow, "PEER_IN_FLIGHT_BYTES_MAX", 4_000)
         s.elect(a)
         leader, follower = process_of(a).core, process_of(f).core
-        follower.receiver.is_finishing = True
+        follower.snapshots.receiver.is_finishing = True
         s.propose(a, 10, size=1_000)
         s.wait(100)
         assert leader.engine._replica.followers[f.member_id].window.is_paused
-        follower.receiver.is_finishing = False
+        follower.snapshots.receiver.is_finishing = False
         s.until(lambda: follower.log.last_index == leader.log.last_index, "converged", within_ms=500)
         s.finish()
 

@@ -27,7 +27,7 @@ def test_a_request_without_an_answer_has_an_unknown_outcome(end: str) -> None:
         s.wait(100)
         if end == "stop":
             process = process_of(asked)
-            process.call(lambda: process.core.changes.fail_all(Quarantined("it stops")))
+            process.call(lambda: process.core.membership.changes.fail_all(Quarantined("it stops")))
         s.wait(1_000)
         assert [type(outcome) for outcome in heard] == [OutcomeUnknown]
         s.release(asked, leader)

@@ -37,7 +37,7 @@ def test_transfers_do_not_count() -> None:
             s.transfer_leadership(leader_of(s.world), s.nodes[number % 3])
             s.wait(500)
         assert election_count(s) == 6
-        assert [process_of(one).core.elections.count() for one in s.nodes] == [0, 0, 0]
+        assert [process_of(one).core.membership.elections.count() for one in s.nodes] == [0, 0, 0]
 
 
 def test_an_election_that_waited_for_the_restart_of_one_of_two_voters_does_not_count() -> None:
@@ -47,4 +47,4 @@ def test_an_election_that_waited_for_the_restart_of_one_of_two_voters_does_not_c
         s.start(s.nodes[1])
         s.until(lambda: election_count(s) == 1, "elected")
         s.wait(500)
-        assert [process_of(one).core.elections.count() for one in s.nodes] == [0, 0]
+        assert [process_of(one).core.membership.elections.count() for one in s.nodes] == [0, 0]

@@ -118,7 +118,7 @@ class Install:
 
     def deliver(self) -> None:
         self.stage.links.deliver(self.a.member_id, self.f.member_id, self.chunks, "bulk")
-        assert process_of(self.f).core.receiver.is_finishing
+        assert process_of(self.f).core.snapshots.receiver.is_finishing
 
     def end(self) -> None:
         s = self.stage
@@ -195,14 +195,16 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         s.wait(60_000)
         core = process_of(f).core
         s.expect(attempts[0] == 1 and f.start_count == starts, "stays_up")
-        assert "could not be written: store install: No space left on device" in core.receiver.obstacle
+        assert (
+            "could not be written: store install: No space left on device" in core.snapshots.receiver.obstacle
+        )
         call = s.put(a)
         s.wait(200)
         assert call.outcome == "ok", "the others go on"
         is_full[0] = False
         s.wait(receiver.RETRY_NS // MILLISECOND_NS)
         s.until(lambda: core.events.counts["installed"] > 0, "installed", within_ms=60_000)
-        assert core.receiver.obstacle == ""
+        assert core.snapshots.receiver.obstacle == ""
         s.finish()
 
 
@@ -239,7 +241,7 @@ def test_a_deposed_leader_sends_no_chunk_in_the_term_of_its_successor(
         s.wait(100)
         s.checkpoint(old)
         core = process_of(old).core
-        was_read = core.sender._was_read
+        was_read = core.snapshots.sender._was_read
 
         def depose_during_the_read(*arguments: Any) -> None:
             frame = process_of(other).core.new_frame()
@@ -250,7 +252,7 @@ def test_a_deposed_leader_sends_no_chunk_in_the_term_of_its_successor(
             was_read(*arguments)
 
         with monkeypatch.context() as patch:
-            patch.setattr(core.sender, "_was_read", depose_during_the_read)
+            patch.setattr(core.snapshots.sender, "_was_read", depose_during_the_read)
             s.connect(old, behind)
             s.until(lambda: not core.engine.is_leader, "deposed")
         assert not s.links.chunks_under_way(old.member_id, behind.member_id)
@@ -277,7 +279,7 @@ def test_a_waiting_write_goes_to_a_leader_that_only_the_last_chunk_has_named() -
         s.stall(follower, 1_000)
         s.links.deliver(*way, 1, "bulk")
         s.wait(50)
-        assert process_of(follower).core.receiver.is_finishing
+        assert process_of(follower).core.snapshots.receiver.is_finishing
         assert process_of(leader).core.state.key("k0") is not None
         s.finish()
 

@@ -74,7 +74,7 @@ def test_leadership_is_handed_over_without_a_gap() -> None:
         process = process_of(old)
         stop_clients(world)
         world.run_for(SECOND_NS)
-        process.call(lambda: process.core.leadership_transfer.on_request(""))
+        process.call(lambda: process.core.membership.leadership_transfer.on_request(""))
         taken_ns = world.run_until(lambda: other_leader(world, old))
         assert taken_ns < 200 * MILLISECOND_NS
         finish(world)

@@ -26,7 +26,7 @@ def request_checkpoint(process: Process) -> None:
 def test_entries_are_paced_while_memory_is_too_full(monkeypatch: pytest.MonkeyPatch) -> None:
     with calm_world(size=1, is_tiny=False, operations_per_second=90) as world:
         core = process_of(leader_of(world)).core
-        pace_ns = core.backpressure.pace_ns
+        pace_ns = core.disk.backpressure.pace_ns
 
         def entries_in_three_seconds() -> int:
             first = core.log.last_index
@@ -95,7 +95,7 @@ def test_a_new_leader_does_not_count_the_time_of_its_unapplied_entries_again() -
         old, slow, other = s.nodes
         s.elect(old)
         s.wait(300)
-        held = process_of(slow).core.backpressure
+        held = process_of(slow).core.disk.backpressure
         s.patch.setattr(Backpressure, "holds_apply", property(lambda backpressure: backpressure is held))
         s.wait(3_000)
         s.put(old)

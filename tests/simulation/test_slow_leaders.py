@@ -35,7 +35,7 @@ def transfer(s: Stage) -> Machine:
     old = leader_of(s.world)
     process = process_of(old)
     for _ in range(250):
-        process.call(lambda: process.core.leadership_transfer.on_request(""))
+        process.call(lambda: process.core.membership.leadership_transfer.on_request(""))
         s.wait(20)
         if s.world.leader() not in (None, old):
             break

@@ -239,7 +239,7 @@ def test_a_node_gives_way_only_a_few_times_in_an_hour() -> None:
 
 def stall_stores(s: Stage, machines: list[Machine], seconds: int) -> None:
     """Let a checkpoint hang on each machine, whose memory is full while it runs."""
-    full = [process_of(one).core.backpressure for one in machines]
+    full = [process_of(one).core.disk.backpressure for one in machines]
     s.propose(leader_of(s.world), 1)
     s.wait(300)
     s.patch.setattr(Backpressure, "holds_writes", property(lambda one: one in full and one._writer.is_busy))
@@ -337,7 +337,7 @@ def test_a_transfer_tries_each_follower() -> None:
         stall_stores(s, [machine for machine in s.nodes if machine.member_id in first_choices], 100)
         s.wait(4_500)
         for _ in range(3):
-            process.call(lambda: process.core.leadership_transfer.on_request(""))
+            process.call(lambda: process.core.membership.leadership_transfer.on_request(""))
             s.wait(600)
         assert election_count(s) == 1
 

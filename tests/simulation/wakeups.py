@@ -29,7 +29,7 @@ class WakeupCheck:
         self._count_calls(core.workers, "write")
         self._count_calls(core.workers, "read")
         self._count_calls(sender, "send")
-        self._count_calls(core._divergence, "may_send")
+        self._count_calls(core.membership.divergence, "may_send")
 
     def _count_calls(self, owner: object, name: str) -> None:
         call = getattr(owner, name)
@@ -138,7 +138,11 @@ class WakeupCheck:
             "events": core.events.count,
             "log": (core.log.last_index, core.log.anchor),
             "applied index": core.engine.applied_index,
-            "callers": (len(core.writes._proposals), core.barriers._count, len(core.changes._requests)),
+            "callers": (
+                len(core.writes._proposals),
+                core.barriers._count,
+                len(core.membership.changes._requests),
+            ),
             "refusal": (bool(core.housekeeping.no_room), bool(core.housekeeping._refusals.lasting)),
             "duty": core.serving.duty,
             "woken jobs": [job.step.__qualname__ for job in core.scheduler.jobs if job.is_woken],

@@ -191,7 +191,7 @@ def describe_settings(core: NodeCore) -> list[Problem]:
     leader = core.engine.leader
     if leader is None:
         return []
-    settings = core.shared_settings
+    settings = core.membership.shared_settings
     hashes = {
         member: (settings.hash_of(member, URL), settings.hash_of(member, TOPICS)) for member in core.members
     }

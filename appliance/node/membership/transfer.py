@@ -30,7 +30,7 @@ async def transfer_leadership(
     if core.leader_name() == target and target:
         return target, core.engine.term
     if not is_leaving:
-        core.leadership_transfer.check_target(target)
+        core.membership.leadership_transfer.check_target(target)
     obstacle = "its deadline had passed"
     has_asked = False
     try:
@@ -43,7 +43,7 @@ async def transfer_leadership(
             has_asked = has_asked or not obstacle
             await asyncio.sleep(POLL_S)
     finally:
-        core.leadership_transfer.end()
+        core.membership.leadership_transfer.end()
     if has_asked:
         raise OutcomeUnknown(
             "leadership was not taken over in time, but it was asked for, and may still move; `raftberry status` "
@@ -56,12 +56,12 @@ def _ask(core: NodeCore, target: str) -> str:
     """Begin or repeat the transfer, here or by a request to the leader. Return why it could not, or ""."""
     leader: MemberId | None = core.engine.leader
     if not core.engine.is_leader:
-        has_left = leader is not None and core.leadership_transfer.ask(leader, target)
+        has_left = leader is not None and core.membership.leadership_transfer.ask(leader, target)
         return "" if has_left else "no leader is reached from here"
     try:
-        core.leadership_transfer.begin(target)
+        core.membership.leadership_transfer.begin(target)
     except ConditionFailed as error:
-        if core.leadership_transfer.is_invalid_target(target):
+        if core.membership.leadership_transfer.is_invalid_target(target):
             raise
         return str(error)
     return ""

@@ -85,7 +85,7 @@ class Watches:
 
     def earliest_index(self) -> int:
         """Return the first index after which a watch can resume."""
-        return self._core.retained_log.history_index
+        return self._core.disk.retained_log.history_index
 
     async def watch(self, after_index: int | None) -> AsyncIterator[AppliedEffects]:
         """Yield the effects of every applied entry after after_index (None: after the last one), without end.

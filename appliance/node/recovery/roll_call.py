@@ -128,7 +128,7 @@ def knowledge_of(core: NodeCore, caller: MemberId) -> Knowledge | None:
             replace(member, peer_address=addresses.get(member_id) or member.peer_address)
             for member_id, member in core.members.items()
         ),
-        core.peer_history.memory_of(caller),
+        core.membership.peer_history.memory_of(caller),
         is_connected=core.engine.is_connected(caller),
         heard_ns=core.heard_ns.get(caller),
     )

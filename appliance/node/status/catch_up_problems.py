@@ -27,7 +27,7 @@ _NONE_MAY_STOP: Final = "; no other node may stop until it is"
 
 def catch_up_status(core: NodeCore, member: MemberId) -> CatchUpStatus | None:
     """Return the progress of a member that is behind, as the status shows it."""
-    status = core.catch_up.status_of(member)
+    status = core.membership.catch_up.status_of(member)
     if status is None:
         return None
     return replace(status, seconds_left=_seconds_left(core, member, status))
@@ -35,7 +35,7 @@ def catch_up_status(core: NodeCore, member: MemberId) -> CatchUpStatus | None:
 
 def _seconds_left(core: NodeCore, member: MemberId, status: CatchUpStatus) -> int | None:
     """Add to a snapshot's time that of the log after it, at the snapshot's rate."""
-    transfer = core.sender.progress_of(member)
+    transfer = core.snapshots.sender.progress_of(member)
     if transfer is None or status.snapshot_bytes is None or status.seconds_left is None:
         return status.seconds_left
     snapshot_left_bytes = transfer.total_bytes - status.snapshot_bytes
@@ -48,17 +48,18 @@ def _seconds_left(core: NodeCore, member: MemberId, status: CatchUpStatus) -> in
 
 def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
     """Yield a problem for each connected member that hangs or is behind this leader, or for this follower itself."""
+    catch_up, replicas = core.membership.catch_up, core.membership.replicas
     for member in sorted(core.members.values(), key=lambda member: member.name):
-        if core.engine.is_connected(member.member_id) and not core.catch_up.answers(member.member_id):
+        if core.engine.is_connected(member.member_id) and not catch_up.answers(member.member_id):
             text = f"{member.name} is connected but does not answer: check its power, its load and its log"
-            if member.is_voter and not core.catch_up.can_spare_a_voter():
+            if member.is_voter and not catch_up.can_spare_a_voter():
                 text += f"{_NONE_MAY_STOP} back"
             yield Problem("not_answering", text, node=member.name)
         status = catch_up_status(core, member.member_id)
         if status is None:
             continue
         progress = progress_text(status)
-        if limit := core.catch_up.outrun_limit_of(member.member_id):
+        if limit := catch_up.outrun_limit_of(member.member_id):
             progress += (
                 f"; it cannot catch up at this rate, because the {limit} of {core.me.name} has no room for the log "
                 "that is written during a snapshot: make room there, use a faster link, or write less for a while"
@@ -68,12 +69,12 @@ def catch_up_problems(core: NodeCore) -> Iterator[Problem]:
                 text = f"this node is catching up: {progress}; requests through it wait"
             else:
                 text = f"{member.name} is catching up: {progress}"
-            if not core.catch_up.can_spare_a_voter():
+            if not catch_up.can_spare_a_voter():
                 text += f"{_NONE_MAY_STOP} done"
             yield Problem("catching_up", text, node=member.name)
-        elif core.replicas.is_behind(member.member_id):
+        elif replicas.is_behind(member.member_id):
             text = (
-                f"the replica {member.name} is more than a minute behind: {core.replicas.consequence()} until it has "
+                f"the replica {member.name} is more than a minute behind: {replicas.consequence()} until it has "
                 f"caught up; {progress}"
             )
             yield Problem("copy_behind", text, node=member.name)

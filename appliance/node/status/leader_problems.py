@@ -16,9 +16,9 @@ ELECTIONS_MAX: Final = 3
 
 def slow_leader_problem(core: NodeCore) -> str:
     """Return the text for a leader whose delay has outlasted the time for a transfer, or an empty one."""
-    delay_ns, cause = core.work_delay.worst()
-    transferred_within_ns = core.work_delay.lasting_ns + core.consensus_options.leader_fallback_ns
-    if delay_ns < FELT_DELAY_NS or core.leadership_transfer.slow_for_ns() <= transferred_within_ns:
+    delay_ns, cause = core.disk.work_delay.worst()
+    transferred_within_ns = core.disk.work_delay.lasting_ns + core.consensus_options.leader_fallback_ns
+    if delay_ns < FELT_DELAY_NS or core.membership.leadership_transfer.slow_for_ns() <= transferred_within_ns:
         return ""
     match cause:
         case Cause.JOURNAL:
@@ -32,11 +32,11 @@ def slow_leader_problem(core: NodeCore) -> str:
             advice = "let it apply them, and check its load if they do not become fewer"
         case Cause.CPU:
             fact = f"a write waits up to {delay_ns / SECOND_NS:.1f} s for its processor"
-            if 2 * core.work_delay.inherited_ns() >= delay_ns:
+            if 2 * core.disk.work_delay.inherited_ns() >= delay_ns:
                 advice = "its own load keeps it busy, so send fewer requests, or spread them over the nodes"
             else:
                 advice = "stop other programs on its machine, and check its memory"
-    if core.leadership_transfer.has_transferred_often():
+    if core.membership.leadership_transfer.has_transferred_often():
         obstacle = "it has handed over too often in this hour"
     else:
         obstacle = "no quicker node can take over"
@@ -49,7 +49,7 @@ def slow_disk_problem(core: NodeCore) -> str:
     A transfer ends the slow writes, and with them the only sign of a worn SD card. A node that is busy with a long
     log notices the end of each commit late, so only the largest cause counts.
     """
-    delay_ns, cause = core.work_delay.worst()
+    delay_ns, cause = core.disk.work_delay.worst()
     if delay_ns < FELT_DELAY_NS or cause is not Cause.JOURNAL or core.engine.is_leader:
         return ""
     return (
@@ -60,7 +60,7 @@ def slow_disk_problem(core: NodeCore) -> str:
 
 def elections_problem(core: NodeCore) -> str:
     """Return the text for frequent elections, or an empty one. It has no count, so that all nodes say the same."""
-    if core.elections.count() <= ELECTIONS_MAX:
+    if core.membership.elections.count() <= ELECTIONS_MAX:
         return ""
     return (
         f"the leader was lost more than {ELECTIONS_MAX} times in {RECENT_NS // (60 * SECOND_NS)} minutes, and writes "

@@ -14,7 +14,7 @@ LONG_WAIT_NS: Final = 10 * SECOND_NS
 
 def waiting_problem(core: NodeCore) -> str:
     """Return the problem's text, or an empty one. It outlasts callers that give up, as long as their obstacle does."""
-    stalled_ns = core.backpressure.stalled_ns()
+    stalled_ns = core.disk.backpressure.stalled_ns()
     waited_ns = max(core.writes.delayed_ns(), core.engine.uncommitted_ns(), stalled_ns)
     if waited_ns < LONG_WAIT_NS:
         return ""
@@ -23,12 +23,12 @@ def waiting_problem(core: NodeCore) -> str:
 
 def _cause(core: NodeCore) -> str:
     engine = core.engine
-    if core.backpressure.holds_writes:
+    if core.disk.backpressure.holds_writes:
         return "its memory is full until a checkpoint ends; check its disk"
     if core.pipeline.busy_ns() > SECOND_NS:
         return "its journal is written slowly or not at all; check its disk"
     is_behind = catch_up_status(core, core.me.member_id) is not None
-    if is_behind or core.receiver.is_receiving or core.count_entries_to_replay():
+    if is_behind or core.snapshots.receiver.is_receiving or core.count_entries_to_replay():
         return "it has to catch up first; write through another node meanwhile"
     if not engine.is_leader:
         return "the leader commits them late, or its entries arrive late; check the links of both"

@@ -198,7 +198,7 @@ class CatchUp:
         now_ns = node.clock.monotonic_ns()
         for member in node.members:
             progress = None if member == node.me.member_id else self._progress.get(member)
-            if transfer := node.sender.progress_of(member):
+            if transfer := node.snapshots.sender.progress_of(member):
                 if transfer.stored_bytes:
                     yield member, transfer.position.index
             elif progress and progress.snapshot_index and now_ns - progress.active_ns < GIVE_UP_NS:
@@ -225,8 +225,10 @@ class CatchUp:
         return self._own_report if member == self._node.me.member_id else self._reports.get(member, _Report())
 
     def _transfer_of(self, member: MemberId) -> TransferProgress | None:
-        node = self._node
-        return node.receiver.progress() if member == node.me.member_id else node.sender.progress_of(member)
+        snapshots = self._node.snapshots
+        if member == self._node.me.member_id:
+            return snapshots.receiver.progress()
+        return snapshots.sender.progress_of(member)
 
     def _stored_index_of(self, member: MemberId) -> int:
         """Return what a member has acknowledged. Of itself, a node counts only what it has applied."""
@@ -271,10 +273,10 @@ class CatchUp:
                 engine.is_connected(member) and self.has_caught_up(member) for member in judged
             )
         elif progress := self._progress.get(me):
-            has_failed = node.receiver.obstacle and not node.receiver.is_receiving
+            has_failed = node.snapshots.receiver.obstacle and not node.snapshots.receiver.is_receiving
             self._own_report = self._own_report._replace(
                 obstacle=progress.status(now_ns, Obstacle.WRITE_FAILED if has_failed else "").obstacle,
-                free_bytes=self._free_bytes() if node.receiver.is_receiving else None,
+                free_bytes=self._free_bytes() if node.snapshots.receiver.is_receiving else None,
             )
 
     def _sample_leader(self, now_ns: int) -> None:

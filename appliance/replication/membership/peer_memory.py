@@ -8,13 +8,20 @@ Then it may miss a loss, but it never accuses a peer wrongly. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
+from appliance.consensus import LogImage
 from appliance.model import ClusterId, MemberId, PeerMemory, hex_id
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import MILLISECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
 PROTOCOL = 1
+
+PEER_MEMORY_EVERY_NS: Final = 50 * MILLISECOND_NS
+"""The least time between two commits that store how far the peers are. That spares most commits of a flood."""
 
 _Reason = peer_pb2.Refusal.Reason
 
@@ -46,6 +53,14 @@ class PeerHistory:
 
         self.is_dirty = False
         """True if the memory has changed since it was last taken for the journal."""
+
+        self._commit_due_ns = 0
+
+    def add_to_commit(self, log: LogImage, clock: Clock) -> None:
+        """Add the peers' latest boot counts and indexes to the next journal commit, at a limited rate."""
+        if self.is_dirty and (now_ns := clock.monotonic_ns()) >= self._commit_due_ns:
+            self._commit_due_ns = now_ns + PEER_MEMORY_EVERY_NS
+            log.remember_peers(self.memory())
 
     def memory(self) -> dict[MemberId, PeerMemory]:
         """Return the memory of all peers for the journal, and clear `is_dirty`."""

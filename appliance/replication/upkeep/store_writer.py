@@ -83,7 +83,7 @@ class StoreWriter:
         step = self._step
         if step is None or step.pending is None:
             return
-        assert not self._node.receiver.is_finishing, "the store is about to be replaced"
+        assert not self._node.snapshots.receiver.is_finishing, "the store is about to be replaced"
         changes, on_written = step.pending
         step.pending = None
         self._note_progress(step)

@@ -116,7 +116,7 @@ async def test_status_has_every_field(api: Api) -> None:
 
 async def test_members_are_listed_with_this_nodes_view_of_them(pair: Api) -> None:
     written = await pair.call(PUT, key="k")
-    with patch.object(pair.node.core.shared_settings, "differing", return_value=("mqtt.topics",)):
+    with patch.object(pair.node.core.membership.shared_settings, "differing", return_value=("mqtt.topics",)):
         own, other = (await pair.call(LIST_MEMBERS)).members
     assert (own.name, own.number, own.connected, own.member_id) == ("node-1", 1, True, "0000000000000001")
     assert (other.name, other.match_index, other.voter) == ("node-2", written.index, True)

@@ -56,8 +56,10 @@ class BadLink:
 
     def _status_of(self, core: NodeCore) -> cluster_pb2.GetStatusResponse:
         member = self._back.machine.member
-        progress = core.catch_up.status_of(member.member_id)
-        state = member_state(member.name, answers=core.catch_up.answers(member.member_id), catch_up=progress)
+        progress = core.membership.catch_up.status_of(member.member_id)
+        state = member_state(
+            member.name, answers=core.membership.catch_up.answers(member.member_id), catch_up=progress
+        )
         status = NodeStatus(core.me.name, role=core.role, member_states=(state,))
         return status_message(with_problems(status, catch_up_problems(core)))
 

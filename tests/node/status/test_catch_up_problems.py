@@ -81,7 +81,7 @@ def test_the_time_left_of_a_snapshot_includes_the_log_after_it() -> None:
         for _ in range(8):
             back.reach_bytes += 2 * CHUNK_BYTES
             back.made.run_for(10 * SECOND_MS)
-        transfer = back.leader.sender.progress_of(back.member)
+        transfer = back.leader.snapshots.sender.progress_of(back.member)
         missing_bytes = transfer.total_bytes - transfer.stored_bytes + 50 * 2_000
         status = catch_up_status(back.leader, back.member)
         assert status.seconds_left == pytest.approx(missing_bytes / 200, rel=0.25)
@@ -106,6 +106,6 @@ async def test_other_nodes_may_stop_while_a_majority_of_current_voters_would_rem
         if absent is not None:
             node.core.on_down(MemberId(absent))
         lags = {MemberId(behind): CatchUpStatus(progressing=True, percent=9)}
-        monkeypatch.setattr(node.core.catch_up, "status_of", lags.get)
+        monkeypatch.setattr(node.core.membership.catch_up, "status_of", lags.get)
         assert said(node.core).startswith(f"node-{behind} is catching up")
         assert (WARNING in said(node.core)) == is_warned

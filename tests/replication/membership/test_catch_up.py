@@ -31,7 +31,7 @@ def test_a_voter_is_back_only_after_its_snapshot_whose_progress_is_shown() -> No
         for _ in range(8):
             back.reach_bytes += 2 * CHUNK_BYTES
             back.made.run_for(10 * SECOND_MS)
-        status = back.leader.catch_up.status_of(back.member)
+        status = back.leader.membership.catch_up.status_of(back.member)
         total_bytes = back.leader.store.size_bytes()
         assert status.snapshot_bytes == 66_000
         assert status.seconds_left == pytest.approx((total_bytes - 66_000) / 200, rel=0.25)
@@ -82,7 +82,7 @@ def test_a_member_that_begins_again_and_again_makes_no_progress() -> None:
         for _ in range(4):
             back.machine = back.made.restart(back.member)
             back.connect()
-            verdicts.append(back.leader.catch_up.status_of(back.member).progressing)
+            verdicts.append(back.leader.membership.catch_up.status_of(back.member).progressing)
         assert verdicts == [True, True, True, False]
 
 
@@ -101,10 +101,10 @@ def test_after_a_power_cut_of_all_nodes_a_first_ack_releases_no_log(monkeypatch:
         )
         leader = made.elect().core
         assert leader.engine.match_index(member) == reach_index
-        assert all(one.core.catch_up.is_any_behind for one in made.machines.values())
+        assert all(one.core.membership.catch_up.is_any_behind for one in made.machines.values())
         made.refuses = lambda *_: False
         made.run_for(4 * SECOND_MS)
-        assert not any(one.core.catch_up.is_any_behind for one in made.machines.values())
+        assert not any(one.core.membership.catch_up.is_any_behind for one in made.machines.values())
 
 
 @pytest.mark.parametrize(("write_count", "is_progressing"), [(1, True), (3, False)])
@@ -123,7 +123,7 @@ def test_a_member_progresses_only_while_its_gap_closes(
             back.write(write_count)
             back.made.run_for(10 * SECOND_MS)
         assert back.machine.core.log.last_index == reach_index
-        assert back.leader.catch_up.status_of(back.member).progressing == is_progressing
+        assert back.leader.membership.catch_up.status_of(back.member).progressing == is_progressing
 
 
 @pytest.mark.parametrize("acked_count", [0, 3])
@@ -161,7 +161,7 @@ def test_progress_through_large_entries_shows_while_more_small_ones_arrive(
                 submit(back.made, put())
             back.made.run_for(10 * SECOND_MS)
         assert back.machine.core.log.last_index == reach_index
-        status = back.leader.catch_up.status_of(back.member)
+        status = back.leader.membership.catch_up.status_of(back.member)
         assert status.progressing
         assert status.percent == pytest.approx(62, abs=4)
         assert status.seconds_left == pytest.approx(55, abs=15)
@@ -243,8 +243,8 @@ def test_a_member_progresses_while_one_frame_takes_minutes_to_arrive(monkeypatch
     with returning(NodeOptions()) as back:
         hold_backlog(back)
         trickle(back, 100)
-        assert back.machine.core.catch_up.status_of(back.member).progressing
-        status = back.leader.catch_up.status_of(back.member)
+        assert back.machine.core.membership.catch_up.status_of(back.member).progressing
+        status = back.leader.membership.catch_up.status_of(back.member)
         assert status.progressing
         assert status.percent == pytest.approx(50, abs=5)
         assert status.seconds_left == pytest.approx(100, rel=0.25)
@@ -261,13 +261,13 @@ def test_progress_does_not_fall_when_a_frame_was_larger_than_estimated(
         reach_index = back.machine.core.log.last_index + 1
         hold_backlog(back)
         trickle(back, 40)
-        percent = back.leader.catch_up.status_of(back.member).percent
+        percent = back.leader.membership.catch_up.status_of(back.member).percent
         back.made.refuses = lambda _from, to, frame: (
             to == back.member and frame.append_entries.prev_log_index == reach_index
         )
         back.made.run_for(8 * SECOND_MS)
         assert back.leader.engine.match_index(back.member) == reach_index
-        assert back.leader.catch_up.status_of(back.member).percent >= percent > 10
+        assert back.leader.membership.catch_up.status_of(back.member).percent >= percent > 10
 
 
 def test_a_frame_that_begins_anew_on_each_link_is_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:

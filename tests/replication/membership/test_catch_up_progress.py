@@ -68,7 +68,7 @@ def test_the_receiver_counts_its_attempts_across_terms_and_tells_each_new_leader
             back.reach_bytes += step_bytes
             change_leader(back)
             for core in (back.leader, back.machine.core):
-                status = core.catch_up.status_of(back.member)
+                status = core.membership.catch_up.status_of(back.member)
                 assert (status.progressing, status.snapshot_bytes) == (is_progressing, back.reach_bytes)
                 assert ("has begun anew" in said(core)) != is_progressing
                 assert is_progressing or status.seconds_left is None
@@ -87,21 +87,21 @@ def test_a_leader_promises_no_time_for_a_snapshot_that_the_disk_has_refused(monk
             patch.setattr(MemoryInstaller, "add", refuse)
             back.reach_bytes += 5_000
             back.made.run_for(15 * SECOND_MS)
-        status = back.leader.catch_up.status_of(back.member)
+        status = back.leader.membership.catch_up.status_of(back.member)
         assert (status.progressing, status.seconds_left, status.obstacle) == (False, None, "write_failed")
         assert "its disk did not take the snapshot" in said(back.leader)
         back.made.run_for(5 * MINUTE_MS + 15 * SECOND_MS)
-        assert back.leader.catch_up.status_of(back.member).progressing
+        assert back.leader.membership.catch_up.status_of(back.member).progressing
 
 
 @pytest.mark.parametrize(("free_bytes", "fits"), [(10_000, False), (100_000, True)])
 def test_a_leader_promises_no_time_for_a_snapshot_that_is_larger_than_the_free_space(free_bytes, fits):
     with returning() as back:
-        back.machine.core.catch_up._free_bytes = lambda: free_bytes
+        back.machine.core.membership.catch_up._free_bytes = lambda: free_bytes
         back.connect()
         back.reach_bytes += 5_000
         back.made.run_for(15 * SECOND_MS)
-        assert back.leader.catch_up.status_of(back.member).progressing
+        assert back.leader.membership.catch_up.status_of(back.member).progressing
         assert ("min left" in said(back.leader)) == fits
         assert ("larger than the free space" in said(back.leader)) != fits
 
@@ -126,15 +126,15 @@ def test_a_frozen_member_never_catches_up_and_is_reported_as_silent(does_it_lead
 def test_a_member_answers_while_the_end_of_its_install_takes_minutes():
     with returning() as back:
         back.connect()
-        back.machine.core.receiver.is_finishing = True
+        back.machine.core.snapshots.receiver.is_finishing = True
         for _ in range(120):
             back.made.run_for(SECOND_MS // 2)
-            assert back.leader.catch_up.answers(back.member)
+            assert back.leader.membership.catch_up.answers(back.member)
 
 
 def test_a_member_that_is_off_does_not_answer():
     with cluster() as made:
         leader, off = made.elect().core, made.followers[0]
         isolate(made, off)
-        assert not leader.catch_up.answers(off.member.member_id)
+        assert not leader.membership.catch_up.answers(off.member.member_id)
         assert not said(leader)

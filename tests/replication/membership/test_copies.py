@@ -69,7 +69,7 @@ def test_a_copy_that_answers_but_gets_no_entries_is_far_behind_after_a_minute(ho
     assert [(problem.code, problem.stops_writes) for problem in catch_up_problems(leader)] == [
         ("copy_behind", False)
     ]
-    assert not home.machines[COPY].core.replicas.takeover()
+    assert not home.machines[COPY].core.membership.replicas.takeover()
     home.run_for(140 * SECOND_MS)
     home.refuses = lambda *_: False
     home.run_for(30 * SECOND_MS)
@@ -97,7 +97,7 @@ def test_an_only_voter_stands_by_for_its_recovered_copy_however_long_it_has_run(
     assert refusal is not None
     first.on_refused(refusal)
     assert "n1 (0000000000000001) stands by" in home.machines[FIRST].told.removed[0]
-    assert list(copy.superseding.left_behind()) == ["n1"]
+    assert list(copy.membership.superseding.left_behind()) == ["n1"]
 
 
 @pytest.mark.parametrize("lacking", [0, 1])
@@ -111,10 +111,10 @@ def test_an_old_member_with_entries_beyond_the_recovery_is_told_once(home: Clust
     for _ in range(2):
         assert copy.check_hello(hello) is not None
         home.run_for(12 * SECOND_MS)
-    assert list(copy.superseding.left_behind()) == ["n1"] * lacking
+    assert list(copy.membership.superseding.left_behind()) == ["n1"] * lacking
     assert all(
         "`sudo raftberry backup --local FILE` there" in text
-        for text in copy.superseding.left_behind().values()
+        for text in copy.membership.superseding.left_behind().values()
     )
     assert [text.partition(",")[0] for text, _ in notifications(home)] == ["Node n2: n1 is back"] * lacking
 
@@ -131,7 +131,7 @@ def test_an_old_member_with_a_shorter_log_is_reported_if_its_term_is_later(
     )
     hello.term += later_terms
     copy.check_hello(hello)
-    assert list(copy.superseding.left_behind()) == ["n1"] * later_terms
+    assert list(copy.membership.superseding.left_behind()) == ["n1"] * later_terms
 
 
 def test_the_targets_hear_that_an_old_member_with_more_entries_has_joined_anew(home: Cluster) -> None:
@@ -160,10 +160,10 @@ def test_an_earlier_member_of_the_same_name_does_not_pass_for_the_join(
     first.me = replace(first.me, superseded=(ClusterId(4),), recovered_index=1)
     first.check_hello(hello)
     home.run_for(20 * SECOND_MS)
-    assert "ends with the join, or by itself after 7 days" in first.superseding.left_behind()["n2"]
+    assert "ends with the join, or by itself after 7 days" in first.membership.superseding.left_behind()["n2"]
     monkeypatch.setattr("appliance.replication.membership.superseding.RETURNED_SHOWN_NS", 0)
     home.run_for(20 * SECOND_MS)
-    assert not first.superseding.left_behind()
+    assert not first.membership.superseding.left_behind()
 
 
 async def test_two_voters_with_a_copy_are_told_to_let_it_vote() -> None:
@@ -185,7 +185,7 @@ def test_a_copy_in_a_container_names_the_command_for_its_host(home: Cluster) -> 
     core.reconfigure(replace(core.options, own_command="docker exec -it raftberry raftberry"))
     isolate(home, home.machines[COPY])
     home.run_for(MINUTE_MS)
-    assert "`docker exec -it raftberry raftberry recover` on n2" in core.replicas.takeover()
+    assert "`docker exec -it raftberry raftberry recover` on n2" in core.membership.replicas.takeover()
 
 
 def test_the_small_disk_of_a_copy_does_not_lower_the_quota(home: Cluster) -> None:

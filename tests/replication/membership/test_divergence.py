@@ -65,7 +65,7 @@ def assert_diverged(made: Cluster) -> None:
     assert made.machines[NAS].told.diverged == [nas.out_of_service_reason]
     assert nas.state.key("freezer") is not None
     assert nas.state.key("boiler") is None
-    assert "n2 keeps the readings of that time" in pi.peer_history.refused[NAS]
+    assert "n2 keeps the readings of that time" in pi.membership.peer_history.refused[NAS]
     write(made, "later")
     assert pi.state.key("later") is not None
 
@@ -101,9 +101,9 @@ def test_an_old_image_is_noticed_whatever_it_has_done_since(
 @pytest.mark.slow
 def test_the_memory_of_a_boot_is_stored_with_its_first_entries(home: Cluster) -> None:
     boot(home)
-    home.machines[NAS].core._peer_memory_due_ns = NEVER
+    home.machines[NAS].core.membership.peer_history._commit_due_ns = NEVER
     meet(home)
-    assert home.restart(NAS).core.peer_history.memory_of(PI).boot_count == 2
+    assert home.restart(NAS).core.membership.peer_history.memory_of(PI).boot_count == 2
 
 
 @pytest.mark.slow

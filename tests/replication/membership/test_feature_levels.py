@@ -123,10 +123,10 @@ def test_a_node_that_has_applied_nothing_does_not_refuse_for_good() -> None:
     with cluster(levels={1: NEXT, 2: NEXT, 3: NEXT}) as made:
         core = next(iter(made.machines.values())).core
         with pytest.raises(Overloaded):
-            core.levels.check(put())
+            core.membership.levels.check(put())
         made.elect()
         made.run_for(5_000)
-        core.levels.check(put())
+        core.membership.levels.check(put())
 
 
 def test_only_the_new_option_of_an_operation_waits_for_the_level(monkeypatch: pytest.MonkeyPatch) -> None:

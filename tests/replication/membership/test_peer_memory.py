@@ -104,4 +104,4 @@ def test_the_progress_that_peers_showed_during_single_writes_survives_a_restart(
             leader.submit(put(), made.clock.now_ns + 10**9, lambda _: None)
             made.run_for(20)
         restarted = made.restart(leader.me.member_id).core
-        assert restarted.peer_history.memory_of(follower).high_index >= leader.log.last_index - 1
+        assert restarted.membership.peer_history.memory_of(follower).high_index >= leader.log.last_index - 1

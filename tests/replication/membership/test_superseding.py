@@ -60,11 +60,13 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
             told_by_first(made, machine)
             told_by_first(made, machine)
             assert machine.core.role in (Role.LEADER, Role.FOLLOWER)
-            assert "this cluster goes on, and there are two now" in machine.core.superseding.problem()
+            assert (
+                "this cluster goes on, and there are two now" in machine.core.membership.superseding.problem()
+            )
         assert [machine.told.outlived for machine in made.machines.values()] == [[], [NEW], [NEW]]
         # The alarm ends when no peer repeats it: the member was removed, or its node ended.
         made.run_for(31_000)
-        assert not made.leader.core.superseding.problem()
+        assert not made.leader.core.membership.superseding.problem()
 
 
 @pytest.mark.slow
@@ -77,7 +79,7 @@ def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_notifi
         made.run_for(2 * LONG_MS)
         for machine in made.machines.values():
             report_own_problems(machine)
-        recovered = made.machines[MemberId(1)].core.superseding
+        recovered = made.machines[MemberId(1)].core.membership.superseding
         name = made.leader.member.name
         for second in range(12):
             assert bool(recovered.problem()) == (second > 10)

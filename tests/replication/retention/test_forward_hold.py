@@ -94,7 +94,7 @@ def test_a_drop_that_was_queued_before_an_import_is_shortened(made: Cluster) -> 
     write_days(made, 9, 0)
     report(made)
     write_days(made, 5)
-    made.leader.core.retention._work.aged_drops.append(Drop("greenhouse", "t", days_ago(made, 1)))
+    made.leader.core.retention.keeper._work.aged_drops.append(Drop("greenhouse", "t", days_ago(made, 1)))
     assert ages_after_search(made) == [5, 0]
 
 

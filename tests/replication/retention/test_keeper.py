@@ -171,7 +171,7 @@ def test_a_drop_does_not_wait_for_the_comparison_of_another_series() -> None:
 @pytest.mark.parametrize("early_ns", range(1, 6))
 def test_the_search_keeps_its_timer_if_it_falls_due_during_a_step(early_ns: int) -> None:
     with cluster(size=1, options=OPTIONS) as made:
-        retention = made.elect().core.retention
+        retention = made.elect().core.retention.keeper
         readings_ns = itertools.count(retention._next_search_ns - early_ns)
         job = retention._job
         job.due_ns = job.latest_ns = NEVER

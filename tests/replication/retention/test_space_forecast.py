@@ -61,7 +61,7 @@ def store(made: Cluster, percent: float, span_ns: int, *, age_ns: int = 0, metri
 
 def warning(made: Cluster) -> str:
     made.run_for(50)
-    problem = made.leader.core.space_forecast.problem
+    problem = made.leader.core.retention.space_forecast.problem
     return problem.text if problem else ""
 
 

@@ -62,7 +62,7 @@ def test_one_search_drops_in_all_series_by_entries_of_bounded_size(made, caplog)
         "['c/m', 'd/m']",
         "['e/m']",
     ]
-    assert not made.leader.core.retention.is_dropping
+    assert not made.leader.core.retention.keeper.is_dropping
 
 
 def test_one_search_rolls_up_all_windows_and_the_next_drops_their_readings(made):
@@ -187,14 +187,14 @@ def test_a_refused_roll_up_is_forgotten_with_its_series_its_policy_or_the_leader
     core = made.leader.core
     index = core.log.last_index
     search(made)
-    assert "is refused" in core.retention.refusals.problem()
+    assert "is refused" in core.retention.keeper.refusals.problem()
     assert core.log.last_index == index
     if end == "leadership":
         core.writes.hold(HOUR)
     else:
         commit(made, delete_series("s", "*") if end == "series" else delete_policy("*", "*"))
     search(made)
-    assert core.retention.refusals.problem() == ""
+    assert core.retention.keeper.refusals.problem() == ""
 
 
 @pytest.mark.parametrize(
@@ -223,7 +223,7 @@ def test_one_drop_is_pending_at_a_time_and_a_transfer_forgets_the_others(made, m
     index, workers.is_stalled = core.log.last_index, True
     for _ in range(3):
         search(made)
-    assert (core.log.last_index, core.retention.is_dropping) == (index + 1, True)
+    assert (core.log.last_index, core.retention.keeper.is_dropping) == (index + 1, True)
     core.writes.hold(HOUR)
     made.run_for(1)
-    assert not core.retention.is_dropping
+    assert not core.retention.keeper.is_dropping

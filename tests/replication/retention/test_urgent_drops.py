@@ -50,7 +50,7 @@ def made(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 def after_each(made: Cluster, kind: str, observe: Callable[[], object]) -> list:
     """Collect what `observe` returns whenever the leader has applied such an operation."""
-    retention = made.leader.core.retention
+    retention = made.leader.core.retention.keeper
     original = retention.applied
     seen = []
 
@@ -244,7 +244,7 @@ def test_an_urgent_search_ends_with_its_reclaim_and_not_at_its_retry(made, monke
     keep(made, "1d", HOURLY, "*")
     made.run_for(100)
     # Neither a regular search nor the reclaim's own checkpoint may wake the job.
-    core.retention._next_search_ns += HOUR_NS
+    core.retention.keeper._next_search_ns += HOUR_NS
     core.checkpoint(lambda _: None)
     made.run_for(100)
     assert core.housekeeping.shortage.is_applying_policy

@@ -81,8 +81,8 @@ def test_a_transfer_resumes_after_a_lost_link_within_five_minutes(outage_s: int,
         back.connect()
         isolate(back.made, back.machine)
         back.made.run_for(outage_s * SECOND_MS)
-        assert back.machine.core.receiver.is_receiving == (transfer_count == 1)
-        assert (back.leader.sender.progress_of(back.member) is not None) == (transfer_count == 1)
+        assert back.machine.core.snapshots.receiver.is_receiving == (transfer_count == 1)
+        assert (back.leader.snapshots.sender.progress_of(back.member) is not None) == (transfer_count == 1)
         back.finish()
         assert back.offsets().count(0) == back.offsets().count(49_000) == transfer_count
 
@@ -136,7 +136,7 @@ def test_a_new_term_discards_what_has_arrived() -> None:
         back.made.loses = lambda _from, _to, frame: frame.HasField("snapshot_chunk")
         isolate(back.made, back.made.leader)
         back.made.run_for(MINUTE_MS)
-        assert not back.machine.core.receiver.is_receiving
+        assert not back.machine.core.snapshots.receiver.is_receiving
 
 
 @pytest.mark.parametrize(("commit_bytes", "counts"), [(receiver.COMMIT_BYTES, {1}), (30_000, {4, 5})])

@@ -214,11 +214,11 @@ def test_the_copy_that_a_snapshot_brings_does_not_fill_the_disk(
         behind.workers.is_stalled = True
         made.connect()
         made.run_for(400)
-        assert behind.core.receiver.is_receiving
+        assert behind.core.snapshots.receiver.is_receiving
         give_disk(behind, DISK_BYTES - leader.core.store.size_bytes() if is_installed else 0)
         behind.workers.is_stalled = not is_installed
         made.run_for(400)
-        assert behind.core.receiver.is_receiving != is_installed
+        assert behind.core.snapshots.receiver.is_receiving != is_installed
         assert house.no_room == ""
         assert house.space.excess_bytes == 0
 

@@ -331,7 +331,7 @@ def test_a_store_does_not_outgrow_its_disk_by_restarts(house: House, when: str) 
         house.write(4)
         leader = house.made.leader
         if when == "before the drop":
-            leader.core.retention._job.step = lambda: None
+            leader.core.retention.keeper._job.step = lambda: None
             house.checkpoint()
         house.restart(leader)
         house.checkpoint()
@@ -513,7 +513,7 @@ def test_a_leader_that_steps_down_between_two_drops_frees_the_space_of_the_first
     core = made.leader.core
     core.reconfigure(replace(OPTIONS, store_bytes_max=core.store.size_bytes() // 2, when_full=REFUSE))
     made.run_for(2_000)
-    core.retention._work.proposed_index = 1 << 62
+    core.retention.keeper._work.proposed_index = 1 << 62
     submit(made, made.leader, drop_readings([("greenhouse", "t", made.clock.wall_ns())]))
     assert core.housekeeping.checkpoints.latest != core.state.position
     for other in made.followers:

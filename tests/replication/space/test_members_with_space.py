@@ -147,10 +147,15 @@ def test_a_full_follower_is_no_target_of_a_transfer() -> None:
             full.core.housekeeping.observe_disk(0)
             other.core.housekeeping.observe_disk(None)
             made.run_for(25_000)
-            for refuse in (leader.core.leadership_transfer.begin, full.core.leadership_transfer.check_target):
+            for refuse in (
+                leader.core.membership.leadership_transfer.begin,
+                full.core.membership.leadership_transfer.check_target,
+            ):
                 with pytest.raises(ConditionFailed, match="has no space"):
                     refuse(full.core.me.name)
-            assert leader.core.leadership_transfer._choose_follower(None) == other.core.me.member_id
+            assert (
+                leader.core.membership.leadership_transfer._choose_follower(None) == other.core.me.member_id
+            )
 
 
 @pytest.mark.parametrize(("full", "count"), [(1, 2), (2, 4), (2, 3)])

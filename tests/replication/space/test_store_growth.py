@@ -86,9 +86,9 @@ def test_the_sizes_are_written_with_a_checkpoint_only_and_read_at_the_start() ->
             core,
             core.state.position,
             writer=core.housekeeping.checkpoints.writer,
-            retained_log=core.retained_log,
+            retained_log=core.disk.retained_log,
             monitor=core.housekeeping.monitor,
-            catch_up=core.catch_up,
+            catch_up=core.membership.catch_up,
             retention_work=RetentionWork(),
             scrub_record=core.scrub.progress.record,
         )

@@ -37,13 +37,13 @@ def test_a_transfer_without_progress_does_not_let_the_journal_grow(monkeypatch: 
         assert leader.core.log.anchor.index > behind.core.log.last_index
         made.connect()
         made.run_for(500)
-        transfer = leader.core.sender.progress_of(pair[1])
+        transfer = leader.core.snapshots.sender.progress_of(pair[1])
         assert transfer is not None, "a transfer is under way, and stays so"
         held_from = transfer.position.index
         write(5)
         assert leader.core.log.anchor.index <= held_from < leader.core.housekeeping.checkpoints.latest.index
         write(100)
-        assert leader.core.sender.progress_of(pair[1]) == transfer
+        assert leader.core.snapshots.sender.progress_of(pair[1]) == transfer
         assert leader.core.housekeeping.sizes.total_bytes < TINY.journal_bytes_max + 1_000
 
 

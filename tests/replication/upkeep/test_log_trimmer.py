@@ -94,7 +94,7 @@ def test_the_long_log_keeps_no_outcomes_and_no_watch_resumes_in_it_after_a_resta
         with core.store.snapshot() as reader:
             indexes = [int.from_bytes(key) for key in reader.keys("outcomes")]
         assert len(indexes) < 20 < core.log.last_index - core.log.anchor.index
-        assert core.retained_log.history_index == indexes[0] - 1
+        assert core.disk.retained_log.history_index == indexes[0] - 1
 
 
 @pytest.mark.slow
@@ -135,7 +135,7 @@ def test_a_start_does_not_charge_the_entries_after_the_checkpoint_for_a_long_log
         index, monitor = core.log.anchor.index + 2, core.housekeeping.monitor
         usual_bytes = monitor.state.log.usual_bytes
         retained = RetainedLog(core, checkpoint_index=index, journal_bytes=MIB, usual_bytes=usual_bytes)
-        LogTrimmer(core, retained, monitor, core.catch_up, checkpoint_index=index)
+        LogTrimmer(core, retained, monitor, core.membership.catch_up, checkpoint_index=index)
         assert retained.sizes.total_bytes - retained.held_bytes <= OPTIONS.checkpoint_bytes_min
 
 
@@ -213,7 +213,7 @@ def test_the_log_is_kept_however_long_the_end_of_an_install_takes():
         back.made.loses = stall_at_the_end
         back.write(30)
         back.made.run_for(11 * MINUTE_MS)
-        assert back.machine.core.receiver.is_finishing
+        assert back.machine.core.snapshots.receiver.is_finishing
         back.made.loses = lambda *_: False
         back.machine.workers.is_stalled = False
         back.finish()

@@ -92,7 +92,7 @@ def test_a_trim_past_damage_reads_off_the_loop(back):
     error = CorruptData("journal", "damaged")
     error.log_index = anchor.index + 5
     workers.holds_reads = True
-    leader.retained_log.trim_past_damage(error)
+    leader.disk.retained_log.trim_past_damage(error)
     assert leader.log.anchor == anchor
     workers.release_reads()
     back.made.settle()
@@ -205,7 +205,7 @@ def test_damage_in_the_long_log_costs_only_the_entries_up_to_there(back, file, f
 
 
 def test_damage_in_entries_that_a_salvage_could_use_is_left_to_a_start(back, file):
-    spoil_entry(back, file, back.leader.retained_log.history_index + 1)
+    spoil_entry(back, file, back.leader.disk.retained_log.history_index + 1)
     with pytest.raises(CorruptData) as raised:
         back.connect()
     assert raised.value.is_in_log

@@ -228,7 +228,7 @@ def test_the_rest_of_a_full_batch_waits_for_no_other_writers(count: int) -> None
 def test_a_former_leader_forwards_without_a_pace() -> None:
     with cluster() as made:
         old = made.elect()
-        old.core.backpressure.pace_ns = lambda: SECOND_NS
+        old.core.disk.backpressure.pace_ns = lambda: SECOND_NS
         done: list[object] = []
         old.core.submit(put(), made.clock.now_ns + 10 * SECOND_NS, done.append)
         made.run_for(1_500)

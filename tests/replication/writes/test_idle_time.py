@@ -53,7 +53,7 @@ def test_each_leader_continues_the_elapsed_time_of_the_previous_ones() -> None:
         for _ in range(3):
             made.run_for(8_000)
             old = made.leader
-            old.core.leadership_transfer.begin("")
+            old.core.membership.leadership_transfer.begin("")
             made.run_for(1_000)
             assert made.leader is not old
         assert made.leader.core.state.key_count == 1
@@ -104,7 +104,7 @@ def lead_again(made: Cluster, old: Machine, *, for_ms: int) -> None:
     for _ in range(600):
         made.run_for(100)
         if other.core.engine.has_committed_in_term:
-            other.core.leadership_transfer.begin("")
+            other.core.membership.leadership_transfer.begin("")
         if old.core.engine.has_committed_in_term:
             break
     assert old.core.engine.has_committed_in_term
@@ -137,7 +137,7 @@ def test_two_quick_changes_of_leader_after_an_outage_do_not_prolong_the_life_of_
         made.connect()
         while not any(each.core.engine.has_committed_in_term for each in made.machines.values()):
             made.run_for(1)
-        made.leader.core.leadership_transfer.begin("")
+        made.leader.core.membership.leadership_transfer.begin("")
         made.run_for(3_000)
         assert made.leader.core.state.key_count == 1
         made.run_for(4_000)

@@ -123,7 +123,7 @@ def remove(asked: Machine, gone: Machine) -> None:
     process = process_of(asked)
     change = RemoveMember(gone.member_id, force=True)
     deadline_ns = asked.clock.monotonic_ns() + SECOND_NS
-    process.call(lambda: process.core.changes.ask(change, deadline_ns, lambda _: None))
+    process.call(lambda: process.core.membership.changes.ask(change, deadline_ns, lambda _: None))
 
 
 def leadership_moves_under_load() -> None:

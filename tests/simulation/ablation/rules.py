@@ -202,7 +202,7 @@ def chunk_leaves_the_term(patch: Patch) -> None:
 
 
 def append_during_install(patch: Patch) -> None:
-    mutate(patch, NodeCore, "_dispatch", "if self.receiver.is_finishing", "if False")
+    mutate(patch, NodeCore, "_dispatch", "if self.snapshots.receiver.is_finishing", "if False")
 
 
 def a_leader_with_the_whole_log_follows_the_sender_of_a_snapshot() -> None:
@@ -217,7 +217,7 @@ def a_leader_with_the_whole_log_follows_the_sender_of_a_snapshot() -> None:
         s.checkpoint(old)
         s.stall(follower, 2_000)
         s.connect(old, follower)
-        receiver = process_of(follower).core.receiver
+        receiver = process_of(follower).core.snapshots.receiver
         s.until(lambda: receiver.is_finishing, "snapshot", within_ms=500)
         s.transfer_leadership(old, new)
         s.until(lambda: process_of(new).core.engine.is_leader, "handed_over")

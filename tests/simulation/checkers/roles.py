@@ -47,7 +47,7 @@ class RoleChecker(Checker):
 
     def before_frame(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
         log = process.core.log
-        is_installing = process.core.receiver.is_finishing
+        is_installing = process.core.snapshots.receiver.is_finishing
         self._before[process.station] = _BeforeFrame(log.last, log.term, log.vote, is_installing)
 
     def after_frame(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
@@ -57,7 +57,7 @@ class RoleChecker(Checker):
             _fail(process, "log_rests_during_install", f"moved its log from {before.last} to {last}")
         if frame.HasField("request_vote"):
             _check_vote(process, member, frame.request_vote, before)
-        elif frame.HasField("snapshot_chunk") and process.core.receiver.is_receiving:
+        elif frame.HasField("snapshot_chunk") and process.core.snapshots.receiver.is_receiving:
             _check_chunk(process, frame.term)
 
     def stepped(self, process: Process) -> None:

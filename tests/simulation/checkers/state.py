@@ -69,7 +69,7 @@ class StateChecker(Checker):
                 f"{process.machine.name} applied entry {applied.index} to {signature(applied)}, others to "
                 f"{reference.signatures[applied.index - 2]}",
             )
-        if applied.index % HASH_EVERY == 0 and not process.core.receiver.is_finishing:
+        if applied.index % HASH_EVERY == 0 and not process.core.snapshots.receiver.is_finishing:
             self.compare_hash(process)
 
     def compare_hash(self, process: Process) -> None:

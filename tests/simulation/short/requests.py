@@ -91,9 +91,9 @@ class Requests:
         def transfer() -> None:
             with suppress(NotApplied):
                 if core.engine.is_leader:
-                    core.leadership_transfer.begin("")
+                    core.membership.leadership_transfer.begin("")
                 elif core.engine.leader is not None:
-                    core.leadership_transfer.ask(core.engine.leader, process.machine.name)
+                    core.membership.leadership_transfer.ask(core.engine.leader, process.machine.name)
 
         process.call(transfer)
 

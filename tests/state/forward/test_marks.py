@@ -91,9 +91,9 @@ def test_a_convert_marks_its_span_only_for_a_corrected_position_which_older_leve
 
 async def test_only_a_receiver_with_the_option_raw_waits_for_the_upgrade():
     async with ticking_node(level=features.V0_9) as node:
-        node.core.levels.check(set_receiver(StoredReceiver("c", "http://h/")))
+        node.core.membership.levels.check(set_receiver(StoredReceiver("c", "http://h/")))
         with pytest.raises(Overloaded, match="needs feature level 20"):
-            node.core.levels.check(set_receiver(StoredReceiver("c", "http://h/", raw=False)))
+            node.core.membership.levels.check(set_receiver(StoredReceiver("c", "http://h/", raw=False)))
 
 
 def test_a_confirmation_clears_only_closed_marks_that_are_not_lacked():
