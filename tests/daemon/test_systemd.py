@@ -46,7 +46,7 @@ class StoppedClock:
 CLOCK = StoppedClock()
 
 
-class FakePulse(Struct):
+class FakeNode(Struct):
     scheduled_ns: int = NOW_NS
     busy_ns: int = 0
 
@@ -77,7 +77,7 @@ def test_the_status_line_is_one_line_with_the_alarms() -> None:
 
 
 def test_an_idle_node_is_healthy() -> None:
-    assert hang_of(FakePulse(), CLOCK) == ""
+    assert hang_of(FakeNode(), CLOCK) == ""
 
 
 @pytest.mark.parametrize(
@@ -85,13 +85,13 @@ def test_an_idle_node_is_healthy() -> None:
 )
 def test_consensus_that_is_not_called_is_a_watchdog_problem(waited_ns: int, is_ill: bool) -> None:
     assert (
-        "the scheduler has not run" in hang_of(FakePulse(scheduled_ns=NOW_NS - waited_ns), CLOCK)
+        "the scheduler has not run" in hang_of(FakeNode(scheduled_ns=NOW_NS - waited_ns), CLOCK)
     ) == is_ill
 
 
 @pytest.mark.parametrize(("busy_ns", "is_ill"), [(COMMIT_BOUND_NS, False), (COMMIT_BOUND_NS + 1, True)])
 def test_a_commit_that_hangs_is_a_watchdog_problem(busy_ns: int, is_ill: bool) -> None:
-    assert ("a commit has been under way" in hang_of(FakePulse(busy_ns=busy_ns), CLOCK)) == is_ill
+    assert ("a commit has been under way" in hang_of(FakeNode(busy_ns=busy_ns), CLOCK)) == is_ill
 
 
 async def beat_once(hang: str) -> list[str]:
@@ -112,9 +112,9 @@ async def test_the_watchdog_is_not_fed_while_there_is_a_problem() -> None:
 @pytest.mark.parametrize(("busy_ns", "is_told"), [(SLOW_COMMIT_NS, False), (SLOW_COMMIT_NS + 1, True)])
 async def test_a_slow_commit_is_told_and_the_watchdog_is_still_fed(busy_ns: int, is_told: bool) -> None:
     sent: list[str] = []
-    pulse = FakePulse(busy_ns=busy_ns)
+    node = FakeNode(busy_ns=busy_ns)
     with notifying_systemd(
-        Notifier(sent.append), str, lambda: hang_of(pulse, CLOCK), lambda: slow_commit_of(pulse)
+        Notifier(sent.append), str, lambda: hang_of(node, CLOCK), lambda: slow_commit_of(node)
     ):
         await asyncio.sleep(0)
     assert "WATCHDOG=1" in sent
