@@ -21,7 +21,8 @@ from raftberry_grpc.connection import Connection, Method, Request, Response
 from raftberry_grpc.failures import NotServedHere
 
 _DISPENSABLE_FIELDS: Final = ("allow_missing", "keeps_kind")
-"""Commands set these unasked. A node that lacks them refuses the request itself, or answers with what it has chosen."""
+"""Commands set these unasked, and a node of 0.9.0 lacks them. It refuses the request itself, or answers with what it
+has chosen."""
 
 
 class _Reflection:
