@@ -41,10 +41,10 @@ def matching(connection: Connection, sensor: str, metric: str, *, is_text: bool 
         return []
     request = reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric, include_text=is_text is not False)
     return [
-        f"{one.sensor}/{one.metric}"
+        f"{series.sensor}/{series.metric}"
         for response in connection.collect(LIST_SERIES, request)
-        for one in response.series
-        if is_text in (None, one.text) and glob_applies_to(metric, one.metric)
+        for series in response.series
+        if is_text in (None, series.text) and glob_applies_to(metric, series.metric)
     ]
 
 

@@ -51,9 +51,9 @@ class Source:
         """Return the span of each selected series that has readings, with the count of all that were ever written."""
         selection = self.selection
         return [
-            ((one.sensor, one.metric, one.text), _stored_span(one))
-            for one in list_series(self._connection, selection.sensor, selection.metric)
-            if one.reading_count and selection.has(one.metric)
+            ((series.sensor, series.metric, series.text), _stored_span(series))
+            for series in list_series(self._connection, selection.sensor, selection.metric)
+            if series.reading_count and selection.has(series.metric)
         ]
 
     def logged(
@@ -75,7 +75,9 @@ class Source:
             check_stop()
             for message in messages:
                 yield from (
-                    one for one in message.readings if one.time_unix_nano and selection.has(one.metric)
+                    readings
+                    for readings in message.readings
+                    if readings.time_unix_nano and selection.has(readings.metric)
                 )
             if request.after_index >= index:
                 return

@@ -115,7 +115,7 @@ class WrittenLineFormat(LineFormat):
 
     def _origins_apart(self, sensor: str, origins: tuple[Origin, ...]) -> tuple[Origin, ...]:
         """Tag the origins of a separated database, unless it is forwarded by itself."""
-        prefixes = [database_prefix(sensor, one) for one in origins]
+        prefixes = [database_prefix(sensor, origin) for origin in origins]
         prefix = max(prefixes, key=len, default="")
         writer = split_twin(sensor)[1]
         by_itself = with_suffix("*", writer) if writer else f"{prefix}*"

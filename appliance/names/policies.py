@@ -72,7 +72,7 @@ class Policy(Struct, frozen=True):
     def contains(self, other: Policy, *, with_devices: bool = True) -> bool:
         """Return whether this policy matches every series that the other matches. A twin is part of its sensor."""
         sensors = {other.sensor, original_of(other.sensor, with_devices=with_devices)}
-        return contains(self.metric, other.metric) and any(contains(self.sensor, one) for one in sensors)
+        return contains(self.metric, other.metric) and any(contains(self.sensor, glob) for glob in sensors)
 
     def gives_way_to(self, other: Policy, *, with_devices: bool = True) -> bool:
         return self.contains(other, with_devices=with_devices) and not other.contains(
@@ -165,7 +165,7 @@ class PolicyIndex:
             policies = policies[:1]
         elif len(policies) <= COMPARED_MAX:
             policies = [
-                one for one in policies if not any(self._gives_way(one, other) for other in policies)
+                policy for policy in policies if not any(self._gives_way(policy, other) for other in policies)
             ] or policies
         if len(self._by_matching) >= 2 * limits.POLICIES_MAX:
             self._by_matching.clear()

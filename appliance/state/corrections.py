@@ -107,14 +107,16 @@ class CorrectionTable:
             olds = [(name, link.names) for name in names for link in self.present.chain(name)[1:]]
             rolled = self.roll_ups_of({*names, *(old for _, old in olds)})
             rows = [
-                one.row for name in names for one in (*self._numbers_and_text(name), *rolled.get(name, ()))
+                series.row
+                for name in names
+                for series in (*self._numbers_and_text(name), *rolled.get(name, ()))
             ]
             inheritances = []
             for (sensor, metric), old in olds:
-                for one in rolled.get(old, ()):
-                    if self.parse_roll_up(one.metric):
-                        key = key_of(sensor, metric + one.metric.removeprefix(old[1]))
-                        inheritances.append(Inheritance(key, series.rows.get(key), one.row))
+                for roll_up in rolled.get(old, ()):
+                    if self.parse_roll_up(roll_up.metric):
+                        key = key_of(sensor, metric + roll_up.metric.removeprefix(old[1]))
+                        inheritances.append(Inheritance(key, series.rows.get(key), roll_up.row))
             self._continued = version, ContinuedRows(rows, inheritances)
         return self._continued[1]
 
@@ -124,11 +126,11 @@ class CorrectionTable:
         Sources without any are left out.
         """
         found: dict[Names, list[Series]] = {}
-        for one in self._series.roll_ups_of(set(sources)):
-            sensor, metric = one.names
+        for roll_up in self._series.roll_ups_of(set(sources)):
+            sensor, metric = roll_up.names
             source, width = self._policies.rolled_from(metric)
             if width:
-                found.setdefault((sensor, source), []).append(one)
+                found.setdefault((sensor, source), []).append(roll_up)
         return found
 
     def inherited(self, names: Names, selector: Selector) -> dict[Names, Series]:
@@ -140,7 +142,7 @@ class CorrectionTable:
             return {}
         stats = self._series.stats
         rolled = self._series.roll_ups_of({link.names for link in self.present.chain(names)[1:]})
-        found = self.correcting().inherited(stats, (one.row for one in rolled), [names], selector)
+        found = self.correcting().inherited(stats, (roll_up.row for roll_up in rolled), [names], selector)
         return {alias: Series(stats, row) for alias, row in found.items()}
 
     def with_added(self, corrections: Corrections, correction: Correction) -> Corrections:
@@ -174,7 +176,7 @@ class CorrectionTable:
             raise InvalidArgument(
                 "metric", f"{names[1]} is a roll-up, which follows its source: correct {source}"
             )
-        held = {"text" if one.is_text else "numbers" for one in self._numbers_and_text(names)}
+        held = {"text" if series.is_text else "numbers" for series in self._numbers_and_text(names)}
         if "numbers" not in held and self.roll_ups_of([names]):
             held.add("numbers")
         if not held:
@@ -183,7 +185,7 @@ class CorrectionTable:
 
     def _numbers_and_text(self, names: Names) -> list[Series]:
         found = (self._series.find(*names, is_text=is_text) for is_text in (False, True))
-        return [one for one in found if one is not None]
+        return [series for series in found if series is not None]
 
     def get(self, correction_id: int) -> Correction:
         """Return a correction. Raises NotFound."""
@@ -213,7 +215,7 @@ class CorrectionTable:
         Else None.
         """
         own = self.present.of_series(correction.names).corrections if correction.request_id else ()
-        return next((one for one in own if one.request_id == correction.request_id), None)
+        return next((stored for stored in own if stored.request_id == correction.request_id), None)
 
     def is_overtaken(self, sensor: str, change: ChangeCorrections) -> bool:
         """Return whether a change of corrections is stale: a roll-up got a newer window since the change read it."""
@@ -250,14 +252,18 @@ class CorrectionTable:
         """Update the present readings of a corrected series and its roll-ups, and evaluate their alarms again."""
         present = self._series.present
         for series in self._numbers_and_text(changed.names):
-            own = [(one.time_unix_nano, one.bits) for one in change.present if one.is_text == series.is_text]
+            own = [
+                (reading.time_unix_nano, reading.bits)
+                for reading in change.present
+                if reading.is_text == series.is_text
+            ]
             present.reconsider(series, own)
             if series.roll_up:
                 # A round of roll-ups that is under way has the earlier corrections. A new marked index refuses it.
                 self._series.begin_change(series)
                 series.roll_up = series.roll_up._replace(marked_index=index)
         self._alarms.corrected(changed.names, changed.span, now)
-        windows = {one.metric: _reading_of(one) for one in change.windows}
+        windows = {window.metric: _reading_of(window) for window in change.windows}
         for roll_up in self.roll_ups_of([changed.names]).get(changed.names, ()):
             if changed.names not in self.present.by_names or self._is_increase(roll_up.metric):
                 present.forget_windows([roll_up.series_ref])
@@ -301,9 +307,18 @@ class CorrectionTable:
         """
         if not count or not self.by_id:
             return
-        named = {names for one in self.by_id.values() for names in (one.names, one.old_names) if names[0]}
+        named = {
+            names
+            for correction in self.by_id.values()
+            for names in (correction.names, correction.old_names)
+            if names[0]
+        }
         gone = self.ended_among(named, count)
-        if ended := [one for one in self.by_id.values() if one.names in gone or one.old_names in gone]:
+        if ended := [
+            correction
+            for correction in self.by_id.values()
+            if correction.names in gone or correction.old_names in gone
+        ]:
             self._delete(ended)
             for correction in ended:
                 self._evaluate_again(correction, ChangeCorrections(), index, now)

@@ -97,12 +97,12 @@ class DeviceService(Service):
         device = await _device_id(search, request.device) if request.device else None
         response = device_pb2.ListDescriptionsResponse()
         async with aclosing(search.descriptions(sensor, metric, with_roll_ups=True)) as found:
-            async for one in found:
-                if device in (None, one.device) and has_words(one, words):
+            async for description in found:
+                if device in (None, description.device) and has_words(description, words):
                     if len(response.descriptions) == ITEMS_PER_MESSAGE:
                         yield response
                         response = device_pb2.ListDescriptionsResponse()
-                    response.descriptions.append(self._description_message(one))
+                    response.descriptions.append(self._description_message(description))
         yield response
 
     async def ListDevices(
@@ -114,10 +114,10 @@ class DeviceService(Service):
         wanted: dict[str, Description] = {}
         search = DeviceSearch(self._node, check_list)
         async with aclosing(search.descriptions()) as found:
-            async for one in found:
-                counts[one.device] += 1
-                if one.device not in wanted and has_words(one, words):
-                    wanted[one.device] = one
+            async for description in found:
+                counts[description.device] += 1
+                if description.device not in wanted and has_words(description, words):
+                    wanted[description.device] = description
         response = device_pb2.ListDevicesResponse()
         async for devices in in_order(wanted):
             for device in devices:
@@ -144,11 +144,11 @@ class DeviceService(Service):
         series, devices = self._node.state.descriptions.owner.described()
         async for names in in_order(series):
             yield device_pb2.ListOwnerFieldsResponse(
-                series=[_series_fields(one, series[one]) for one in names]
+                series=[_series_fields(name, series[name]) for name in names]
             )
         async for ids in in_order(devices):
             yield device_pb2.ListOwnerFieldsResponse(
-                devices=[_device_fields(one, devices[one]) for one in ids]
+                devices=[_device_fields(device_id, devices[device_id]) for device_id in ids]
             )
 
     async def SetDescription(
@@ -238,9 +238,9 @@ class DeviceService(Service):
     def _skip_stored_unit(self, edit: SetOwnerFields.Edit, names: Sequence[Names]) -> None:
         """Take a unit out of an edit if it only repeats the one that SetSeries has stored."""
         state = self._node.state
-        for one in names:
-            series = state.find_series(*one)
-            is_owned = state.descriptions.owner.of_series(one).unit is not None
+        for name in names:
+            series = state.find_series(*name)
+            is_owned = state.descriptions.owner.of_series(name).unit is not None
             if series and series.unit and series.unit == edit.layer.unit and not is_owned:
                 edit.layer.ClearField("unit")
 

@@ -108,7 +108,7 @@ def _note_sent_again(connection: Connection, changed: Correction) -> None:
     # The node adds no convert that it has already.
     wanted = _conversion(changed)
     is_repeated = not changed.id and any(
-        _conversion(one) == wanted for part in parts for one in part.corrections
+        _conversion(correction) == wanted for part in parts for correction in part.corrections
     )
     if is_repeated or not (receiver_count := parts[0].forwarding_count):
         return
@@ -116,7 +116,9 @@ def _note_sent_again(connection: Connection, changed: Correction) -> None:
         field.name: time for field, time in changed.ListFields() if field.name.endswith("_time_unix_nano")
     }
     request = QueryRequest(**names, **span, aggregations=[AGGREGATION_COUNT], raw=True)
-    count = sum(sum(numbers_of(one)) for part in connection.collect(QUERY, request) for one in part.readings)
+    count = sum(
+        sum(numbers_of(readings)) for part in connection.collect(QUERY, request) for readings in part.readings
+    )
     if count:
         note(
             f"this sends {counted(int(count), spec=',')} again, to {counted(receiver_count, 'receiver', 'receivers')}"
@@ -134,7 +136,7 @@ def _note_effect(connection: Connection, added: Correction) -> None:
         if _nearest_readings(connection, added, raw=True, **span):
             return
         roll_ups = list_series(connection, added.sensor, roll_ups_glob(added.metric, "max"))
-        if any(one.first_time_unix_nano < added.end_time_unix_nano for one in roll_ups):
+        if any(roll_up.first_time_unix_nano < added.end_time_unix_nano for roll_up in roll_ups):
             note(
                 "warning: no reading is stored in this span. It hides each whole window of a roll-up that it touches"
             )
@@ -282,12 +284,14 @@ def list_corrections(connection: Connection, sensor: str, metric: str, output: s
     """
     request = correction_pb2.ListCorrectionsRequest(sensor=sensor, metric=metric)
     found = [
-        _fields(one) for part in connection.collect(LIST_CORRECTIONS, request) for one in part.corrections
+        _fields(correction)
+        for part in connection.collect(LIST_CORRECTIONS, request)
+        for correction in part.corrections
     ]
     if output == "table":
         emit(map(_table_row, found), TABLE_COLUMNS, output)
     else:
-        emit([dict.fromkeys(COLUMNS) | one for one in found], COLUMNS, output)
+        emit([dict.fromkeys(COLUMNS) | row for row in found], COLUMNS, output)
 
 
 @correction.command()
@@ -302,9 +306,12 @@ def delete(connection: Connection, correction_id: int, output: str) -> None:
     """
     with suppress(RaftberryError):
         for part in connection.collect(LIST_CORRECTIONS, correction_pb2.ListCorrectionsRequest()):
-            for one in part.corrections:
-                if one.id == correction_id and one.kind in (Correction.KIND_CONVERT, Correction.KIND_RANGE):
-                    _note_sent_again(connection, one)
+            for stored in part.corrections:
+                if stored.id == correction_id and stored.kind in (
+                    Correction.KIND_CONVERT,
+                    Correction.KIND_RANGE,
+                ):
+                    _note_sent_again(connection, stored)
     request = correction_pb2.DeleteCorrectionRequest(id=correction_id)
     response = connection.call(DELETE_CORRECTION, request, is_repeatable=False)
     emit_one({"deleted": correction_id, "index": response.index, "term": response.term}, output)

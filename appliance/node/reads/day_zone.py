@@ -105,7 +105,9 @@ def _gone_before(state: StateMachine, names: Names, width: Width) -> int:
 def _furthest_back(roll_ups: list[_Held]) -> frozenset[Width]:
     """Return the widths of the roll-ups that begin within the first window of the earliest."""
     earliest = min(roll_ups, key=lambda one: one.start)
-    return frozenset(one.width for one in roll_ups if one.start < earliest.start + usual_ns(earliest.width))
+    return frozenset(
+        roll_up.width for roll_up in roll_ups if roll_up.start < earliest.start + usual_ns(earliest.width)
+    )
 
 
 def _sampled_edges(windows: CalendarWindows, time_ns: int) -> list[int]:

@@ -28,7 +28,9 @@ def lengthen_policies(table: PolicyTable, series: SeriesTable) -> None:
         table.set(policy)
     for globs, width in _expiring_roll_ups(before, table, series):
         policy = table.policies[globs]
-        roll_ups = tuple(RollUp(width, 0) if one.width == width else one for one in policy.roll_ups)
+        roll_ups = tuple(
+            RollUp(width, 0) if roll_up.width == width else roll_up for roll_up in policy.roll_ups
+        )
         table.set(replace(policy, roll_ups=roll_ups))
 
 
@@ -38,7 +40,9 @@ def _overruled_exceptions(before: PolicyIndex) -> Iterator[Policy]:
         wider = min(before.containing(policy), key=rank_by_length, default=policy)
         if rank_by_length(wider) < rank_by_length(policy):
             both = combination([wider, policy])
-            zones = {one.width.zone for one in both.roll_ups if isinstance(one.width, CalendarWidth)}
+            zones = {
+                roll_up.width.zone for roll_up in both.roll_ups if isinstance(roll_up.width, CalendarWidth)
+            }
             if wider.roll_ups and (len(both.roll_ups) > limits.ROLL_UPS_MAX or len(zones) > 1):
                 # Its own roll-ups were not being computed.
                 both = replace(both, roll_ups=wider.roll_ups)
@@ -53,11 +57,13 @@ def _expiring_roll_ups(
     Such roll-ups were imported, or are those of an earlier policy, and were kept for ever.
     """
     policies = table.policies.values()
-    limited = {one.width for policy in policies for one in policy.roll_ups if one.keep_ns}
+    limited = {roll_up.width for policy in policies for roll_up in policy.roll_ups if roll_up.keep_ns}
     widths = [
         width
         for width in limited
-        if any(all(one.width != width for one in policy.roll_ups) for policy in before.policies.values())
+        if any(
+            all(roll_up.width != width for roll_up in policy.roll_ups) for policy in before.policies.values()
+        )
     ]
     marks = tuple(with_suffix("", format_width(width)).encode() for width in widths)
     found: set[tuple[tuple[str, str], Width]] = set()

@@ -197,19 +197,22 @@ class AlarmWindows:
     def _end_among(self, ends: dict[int, int], roll_up: Series) -> int:
         """Return the later one of the times that a roll-up and its source have in `ends`, or TIME_MIN."""
         source = self._series.find(roll_up.sensor, rolled_from(roll_up.metric)[0])
-        return max(ends.get(one.series_ref, TIME_MIN) for one in (roll_up, source) if one)
+        return max(ends.get(series.series_ref, TIME_MIN) for series in (roll_up, source) if series)
 
     # Rounds
 
     def newest(self, rolled: command_pb2.RollUpReadings) -> Newest:
         """Return the newest windows of the series that a round is about to change."""
-        metrics = {one.metric for one in rolled.columns} | {one.metric for one in rolled.corrected}
+        metrics = {columns.metric for columns in rolled.columns}
+        metrics |= {window.metric for window in rolled.corrected}
         found = (self._series.find(rolled.sensor, metric) for metric in metrics)
         return {series.names: self._present.of(series) for series in found if series}
 
     def note_history(self, rolled: command_pb2.RollUpReadings, before: Newest, now: Now) -> None:
         """Mark the windows that the first computation of a roll-up has left to later rounds as history."""
-        begun = [one.metric for one in rolled.columns if (rolled.sensor, one.metric) not in before]
+        begun = [
+            columns.metric for columns in rolled.columns if (rolled.sensor, columns.metric) not in before
+        ]
         source = self._series.find(rolled.sensor, rolled.metric)
         if not begun or source is None or (width := rolled_from(begun[0])[1]) is None:
             return
@@ -243,17 +246,21 @@ class AlarmWindows:
             if is_new.any():
                 new = Columns(windows.times[is_new], windows.values[is_new])
                 self._batches.renew_by_windows(series.row, earlier, new, now)
-                if others := [one for one in instances if not (one.rule.is_silence or one.cursor)]:
+                if others := [
+                    instance for instance in instances if not (instance.rule.is_silence or instance.cursor)
+                ]:
                     self._evaluate(series, slots_of(others), earlier, new, now)
         self._present.end_operation()
 
     def _windows_of(self, series: Series, rolled: command_pb2.RollUpReadings) -> Columns:
         """Return the windows that a round brings for one series, after corrections and in order of time."""
         metric = series.metric
-        if corrected := [one for one in rolled.corrected if one.metric == metric]:
-            values = [one.integer if one.HasField("integer") else one.number for one in corrected]
-            return Columns(np.array([one.time_unix_nano for one in corrected]), np.array(values))
-        ((_, stored),) = decode_columns_of([next(one for one in rolled.columns if one.metric == metric)])
+        if corrected := [window for window in rolled.corrected if window.metric == metric]:
+            values = [window.integer if window.HasField("integer") else window.number for window in corrected]
+            return Columns(np.array([window.time_unix_nano for window in corrected]), np.array(values))
+        ((_, stored),) = decode_columns_of(
+            [next(columns for columns in rolled.columns if columns.metric == metric)]
+        )
         if self._series.corrected.of_row(series.row) is None:
             return stored
         # The roll-up has corrections of its own.
