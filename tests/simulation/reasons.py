@@ -38,7 +38,9 @@ class Reason(Enum):
 
     # A disk is damaged or forgets.
     DAMAGED = "**A node that doubts its data does not vote**"
-    MAJORITY_LOST = "**If a majority of the disks is permanently lost, so are the readings that only they had.**"
+    MAJORITY_LOST = (
+        "**If a majority of the disks is permanently lost, so are the readings that only they had.**"
+    )
     DIES_IN_ADMISSION = "or if the only voter's board dies while it adds or rebuilds another member"
     FALSE_FLUSH = "**An SD card that confirms a write and then forgets it counts as a lost disk.**"
     LAST_WRITES_OF_WITNESS = "except for its last one or two writes"
