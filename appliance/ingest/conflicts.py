@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
+from itertools import product
 from typing import Final
 
 import numpy as np
@@ -41,7 +42,8 @@ from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import find
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
-from raftberry.internal.v1.command_pb2 import ChangeHandovers, Operation, ReadingSpan
+from appliance.tsdb.series.row import Series as StoredSeries
+from raftberry.internal.v1.command_pb2 import ChangeHandovers, Handover, Operation, ReadingSpan
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +101,7 @@ class Writer(Struct, frozen=True):
         def exists(name: str) -> bool:
             metrics = {metric, rolled_from(metric)[0]}
             return any(
-                state.has_names(one, each) for one in (name, twin_of(name, self.name)) for each in metrics
+                state.has_names(*names) for names in product((name, twin_of(name, self.name)), metrics)
             )
 
         return series if exists(sensor) and not exists(moved) else (moved, metric)
@@ -119,7 +121,9 @@ class Writer(Struct, frozen=True):
             return twin if is_wanted else series
         # Until the twin is complete, the original refuses the readings, and so makes this request finish the move.
         originals = (state.find_series(*series, is_text=is_text) for is_text in (False, True))
-        leavers = [state.settings.writers.handovers_of(one.series_ref).leaver for one in originals if one]
+        leavers = [
+            state.settings.writers.handovers_of(found.series_ref).leaver for found in originals if found
+        ]
         return series if self.name in leavers else twin
 
     def _is_kept_apart(self, state: StateMachine, series: Series) -> bool:
@@ -134,8 +138,30 @@ class Writer(Struct, frozen=True):
             for is_text in (False, True)
         )
         return state.has_names(twin_of(sensor, self.name), source) or any(
-            state.settings.writers.is_foreign(self.name, one) for one in found if one
+            state.settings.writers.is_foreign(self.name, stored) for stored in found if stored
         )
+
+
+class _Conflict(Struct, frozen=True):
+    """A series that refuses a writer's readings, as it was before its stored readings were compared with them."""
+
+    ref: int
+    names: Series
+    is_text: bool
+    field_type: int
+    obstacle: Obstacle
+    handovers: Sequence[Handover]
+    takeover: Handover | None
+    """The handover by which the writer has become the holder, if it is that."""
+
+    is_settled: bool
+    """Whether that takeover can no longer be undone."""
+
+    share: Sequence[Span]
+    """The spans of the readings that the writer would take along to its twin."""
+
+    others_until: int
+    """The time up to which the series may have the readings of other writers."""
 
 
 class Conflicts:
@@ -188,59 +214,89 @@ class Conflicts:
 
     async def _resolve_series(self, ref: int, batch: Batch, at: Column) -> Column:
         """Resolve the conflict of the batch's readings at `at`. Return the positions of those that are stored."""
-        state, writer = self._node.state, self._writer.name
-        series = state.series_by_ref(ref)
-        obstacle = series and state.obstacle_for(series, writer, batch.times[at].min().item())
-        if series is None or obstacle in (None, Obstacle.HAS_TWIN, Obstacle.FOREIGN):
+        state = self._node.state
+        if (series := state.series_by_ref(ref)) is None:
+            return at[:0]
+        obstacle = state.obstacle_for(series, self._writer.name, batch.times[at].min().item())
+        if obstacle is None or obstacle in (Obstacle.HAS_TWIN, Obstacle.FOREIGN):
             return at[:0]
         if obstacle is Obstacle.MOVING:
             await self._finish_move(ref)
             return at[:0]
-        writers, names, is_text = state.settings.writers, series.names, series.is_text
-        change = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
-        handovers = writers.handovers_of(ref).handovers
-        takeover = handovers[-1] if writers.is_holder(writer, ref) else None
-        # A copy of another's readings in a site's twin would be shown twice.
-        share = [] if is_site(writer) else writers.share(series, writer)
-        overlapping = at[batch.times[at] <= (takeover.since_unix_nano if takeover else series.last_time)]
-        is_settled = takeover is not None and not open_handovers(handovers, series)
-        value_type = series.value_type
-        stored_count = (
-            await self._count_stored(names, is_text, batch, overlapping) if len(overlapping) else None
-        )
-        if is_settled and stored_count is not None:
-            # They replace nothing, which the state cannot see. The series is this writer's, so it may fill the gaps.
+        conflict = self._conflict_of(series, obstacle)
+        overlapping = at[batch.times[at] <= conflict.others_until]
+        stored_count = None
+        if len(overlapping):
+            stored_count = await self._count_stored(conflict.names, conflict.is_text, batch, overlapping)
+        if conflict.is_settled and stored_count is not None:
             if stored_count < len(overlapping):
-                field_type = STRING if is_text else FLOAT if value_type is FLOAT_TYPE else INTEGER
-                await self._store("", _readings_at(batch, overlapping, field_type, Field(names, b"")))
+                await self._fill_gaps(conflict, batch, overlapping)
             return overlapping
         if stored_count == len(overlapping):
             times = np.unique(batch.times[overlapping])
-            is_shared = np.any([(span.first <= times) & (times <= span.last) for span in share], axis=0)
-            if is_site(writer) or is_shared.all():
+            if self._needs_no_record(conflict, times):
                 return overlapping
-            before = takeover.repeated if takeover and takeover.HasField("repeated") else None
-            if obstacle is Obstacle.OVERLAPS and await self._has_no_gap(names, is_text, times, before):
+            if await self._record_repeat(conflict, times):
                 # They are left out only at the next try, when no other writer can have changed them since the test.
-                change.repeated.first_unix_nano, change.repeated.last_unix_nano = times[[0, -1]].tolist()
-                self._repeats.append(change)
                 return at[:0]
-        leaver = handovers[-1].writer if obstacle is Obstacle.RETURNS else writer
-        if leaver == writer and not (takeover or share):
-            self._writer.new_twins.add(names)
-            _log_twin(names, writer)
-            return at[:0]
-        if is_site(leaver):
-            await self._commit(change, ChangeHandovers.LEAVE_WITH_APPENDED, leaver)
-        elif takeover and takeover.HasField("first_unix_nano"):
-            await self._commit(change, ChangeHandovers.LEAVE_WITH_ALL, leaver)
-        else:
-            await self._commit(change, ChangeHandovers.LEAVE, leaver)
-        await self._finish_move(ref)
+        await self._separate_writers(conflict)
+        return at[:0]
+
+    def _conflict_of(self, series: StoredSeries, obstacle: Obstacle) -> _Conflict:
+        writers, writer, ref = self._node.state.settings.writers, self._writer.name, series.series_ref
+        handovers = writers.handovers_of(ref).handovers
+        takeover = handovers[-1] if writers.is_holder(writer, ref) else None
+        return _Conflict(
+            ref=ref,
+            names=series.names,
+            is_text=series.is_text,
+            field_type=STRING if series.is_text else FLOAT if series.value_type is FLOAT_TYPE else INTEGER,
+            obstacle=obstacle,
+            handovers=handovers,
+            takeover=takeover,
+            is_settled=takeover is not None and not open_handovers(handovers, series),
+            # A copy of another's readings in a site's twin would be shown twice.
+            share=[] if is_site(writer) else writers.share(series, writer),
+            others_until=takeover.since_unix_nano if takeover else series.last_time,
+        )
+
+    async def _fill_gaps(self, conflict: _Conflict, batch: Batch, at: Column) -> None:
+        """Store old readings of a settled holder as nobody's. They replace nothing, which the state cannot see."""
+        await self._store("", _readings_at(batch, at, conflict.field_type, Field(conflict.names, b"")))
+
+    def _needs_no_record(self, conflict: _Conflict, times: Column) -> bool:
+        """Return whether repeated readings are the writer's share already, or it is a site, which has none."""
+        is_shared = np.any([(span.first <= times) & (times <= span.last) for span in conflict.share], axis=0)
+        return is_site(self._writer.name) or bool(is_shared.all())
+
+    async def _record_repeat(self, conflict: _Conflict, times: Column) -> bool:
+        """Queue the record that stored readings are the writer's too, if one span holds just them. Return whether."""
+        if conflict.obstacle is not Obstacle.OVERLAPS:
+            return False
+        takeover = conflict.takeover
+        before = takeover.repeated if takeover and takeover.HasField("repeated") else None
+        if not await self._has_no_gap(conflict.names, conflict.is_text, times, before):
+            return False
+        change = _change_of(conflict.names, conflict.is_text)
+        change.repeated.first_unix_nano, change.repeated.last_unix_nano = times[[0, -1]].tolist()
+        self._repeats.append(change)
+        return True
+
+    async def _separate_writers(self, conflict: _Conflict) -> None:
+        """Send one of two sources to its twin: this writer, or the one that took over if this one has returned."""
+        writer = self._writer.name
+        leaver = conflict.handovers[-1].writer if conflict.obstacle is Obstacle.RETURNS else writer
+        if leaver == writer and not (conflict.takeover or conflict.share):
+            # Nothing in the series is its own, so nothing moves.
+            self._writer.new_twins.add(conflict.names)
+            _log_twin(conflict.names, writer)
+            return
+        change = _change_of(conflict.names, conflict.is_text)
+        await self._commit(change, _leaving_step(leaver, conflict.takeover), leaver)
+        await self._finish_move(conflict.ref)
         if leaver == writer:
             # If it had no readings to take along, its twin does not exist yet.
-            self._writer.new_twins.add(names)
-        return at[:0]
+            self._writer.new_twins.add(conflict.names)
 
     async def _commit(self, change: ChangeHandovers, step: ChangeHandovers.Step, writer: str) -> None:
         operation = Operation(change_handovers=change, writer=writer)
@@ -284,7 +340,7 @@ class Conflicts:
                     stored, sent = chunk.values[positions[is_found]], bits[is_found]
                     if is_text:
                         is_same = [text.encode() for text in stored] == [
-                            batch.texts[one] for one in sent.tolist()
+                            batch.texts[index] for index in sent.tolist()
                         ]
                     else:
                         is_same = np.array_equal(stored.view(np.int64), sent)
@@ -300,7 +356,7 @@ class Conflicts:
         if series is None or not (leaver := record.leaver):
             return
         names, is_text = series.names, series.is_text
-        change = ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
+        change = _change_of(names, is_text)
         twin = Field((twin_of(names[0], leaver), names[1]), b"".join(unpack(series.packed_origins).kept[-1:]))
         taken = [Span(span.first_unix_nano, span.last_unix_nano) for span in record.taken]
         is_holder = state.settings.writers.is_holder(leaver, ref)
@@ -329,6 +385,19 @@ class Conflicts:
             async for chunks in result:
                 for chunk in (chunk for chunk in chunks if len(chunk.times)):
                     await self._store(mover, _readings_of(chunk, twin))
+
+
+def _change_of(names: Series, is_text: bool) -> ChangeHandovers:
+    return ChangeHandovers(sensor=names[0], metric=names[1], is_text=is_text)
+
+
+def _leaving_step(leaver: str, takeover: Handover | None) -> ChangeHandovers.Step:
+    """Return the step that begins a move, which says which readings the leaver takes along."""
+    if is_site(leaver):
+        return ChangeHandovers.LEAVE_WITH_APPENDED
+    if takeover and takeover.HasField("first_unix_nano"):
+        return ChangeHandovers.LEAVE_WITH_ALL
+    return ChangeHandovers.LEAVE
 
 
 def _query(names: Series, is_text: bool, span: Span) -> QuerySpec:
