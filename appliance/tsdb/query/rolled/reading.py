@@ -63,10 +63,13 @@ class _Request(Struct, frozen=True):
     takes_shares: bool = False
 
     @property
+    def is_chart(self) -> bool:
+        return self.cut_windows is CutWindows.AS_CHART
+
+    @property
     def is_for_ends(self) -> bool:
         """Whether it asks for an exact first or last value."""
-        is_chart = self.cut_windows is CutWindows.AS_CHART
-        return not is_chart and any(name in self.statistics for name in END_FIGURES)
+        return not self.is_chart and any(name in self.statistics for name in END_FIGURES)
 
 
 class _Remains(NamedTuple):
@@ -93,6 +96,9 @@ class _Windows(NamedTuple):
     is_chained: Mask
     """Whether it reaches into the time of another series of the chain."""
 
+    is_unsettled: Mask
+    """Whether its extremes leave open which of its readings pass the query's condition."""
+
     @property
     def times(self) -> Times:
         """The start of each whole window, and the middle of each cut one."""
@@ -110,6 +116,15 @@ class _Placed(NamedTuple):
 
     is_split: Mask
     """Whether it counts without the readings after its part."""
+
+
+class _Statistics(NamedTuple):
+    """The corrected statistics of some windows, by their names."""
+
+    columns: dict[str, Values]
+    has_all: Mask
+    lacking: dict[str, Mask]
+    """For each statistic, the windows that never stored it."""
 
 
 class RolledRead:
@@ -365,12 +380,35 @@ class RolledRead:
         self, part: Part, finer: Sequence[Part], counted: Columns, span: Span, request: _Request
     ) -> Iterator[Summaries]:
         """Yield the windows that replace the finer sources, in runs within which those have nothing else."""
+        windows = self._examined(part, finer, counted, span, request)
+        placed = self._placed(part, windows, request)
+        windows = _as_placed(part, windows, placed, request)
+        placed, statistics = self._with_statistics(part, windows, placed, request)
+        within = Span(max(span.first, part.start), min(span.last, part.end - 1))
+        _add_caveats(part, finer, windows, placed, within, request)
+        if request.lost is not None and placed.is_lost.any():
+            self._report_lost(request.lost, part, windows, placed.is_lost, statistics, within)
+        is_used = placed.is_used
+        if not request.takes_shares:
+            # A range may be read in several spans, and each window must count in only one.
+            is_used = is_used & (placed.times >= span.first) & (placed.times <= span.last)
+        if not is_used.any():
+            return
+        _allow_for_remains(statistics.columns, windows, placed.is_split)
+        used = {name: column[is_used] for name, column in statistics.columns.items()}
+        rows = self._as_summaries(placed.times[is_used], windows.counts[is_used], used)
+        begins = np.maximum(windows.begins[is_used], part.link.start)
+        yield from _runs(rows._replace(begin=begins, end=windows.ends[is_used] - 1), windows.remains, is_used)
+
+    def _examined(
+        self, part: Part, finer: Sequence[Part], counted: Columns, span: Span, request: _Request
+    ) -> _Windows:
+        """Find which windows hold readings that the query needs and the finer sources lack, and which are cut."""
         begins, ends = counted.times, part.window_ends(counted.times)
         remains = self._remains(part, finer, begins, ends, request)
-        # A chart is an estimate anyway, and takes a window without a count for one reading.
-        is_chart = request.cut_windows is CutWindows.AS_CHART
         has_lost = remains.counts < counted.values
-        if not is_chart:
+        # A chart is an estimate anyway, and takes a window without a count for one reading.
+        if not request.is_chart:
             has_lost |= self._gone_without_count(part, finer, begins, ends, remains)
         is_cut = are_cut(begins, ends, request.grid, span, ends_range=span.last == self._span.last)
         if request.yields_to_finer:
@@ -380,66 +418,47 @@ class RolledRead:
             all_fail, is_unsettled = self._tested(part, begins, request.condition)
             has_lost &= ~all_fail
         is_chained = (begins < part.link.start) | (ends - 1 > part.link.end - 1)
-        windows = _Windows(begins, ends, counted.values, remains, has_lost, is_cut, is_chained)
-        placed = self._placed(part, windows, request)
-        times, is_split = placed.times, placed.is_split
-        counts = np.where(is_split, windows.counts - remains.counts, windows.counts)
-        ends = np.where(is_split, min(part.end, TIME_MAX), ends)
-        windows = windows._replace(ends=ends, counts=counts, is_cut=is_cut | (is_chained & is_chart))
+        return _Windows(begins, ends, counted.values, remains, has_lost, is_cut, is_chained, is_unsettled)
 
-        is_inside = (times >= self._span.first) & (times <= self._span.last)
+    def _with_statistics(
+        self, part: Part, windows: _Windows, placed: _Placed, request: _Request
+    ) -> tuple[_Placed, _Statistics]:
+        """Read the statistics of the windows that matter to the range. One that cannot answer is lost, and not used."""
+        is_inside = (placed.times >= self._span.first) & (placed.times <= self._span.last)
         is_used = placed.is_used & (is_inside | request.takes_shares)
-        is_for_ends = request.is_for_ends
-        is_shown = is_used | placed.is_lost | (has_lost & is_for_ends & ~(placed.is_moved & ~is_inside))
-        columns, is_known, lacking = self._statistics(
-            part, begins, request.statistics, is_shown, is_chart=is_chart
-        )
-        if "mean" in columns and is_split.any():
-            with np.errstate(all="ignore"):
-                columns["mean"] += np.where(
-                    is_split, (columns["mean"] - remains.means) * remains.counts / counts, 0
-                )
+        may_hold_end = windows.has_lost & request.is_for_ends & ~(placed.is_moved & ~is_inside)
+        is_shown = is_used | placed.is_lost | may_hold_end
+        statistics = self._statistics(part, windows.begins, request, is_shown)
         # The owner's correction hides the other windows, so no result waits for them.
-        is_shown &= np.logical_or.reduce([is_known, *lacking.values()])
-        is_lost = is_shown & np.logical_or.reduce([~is_used, is_unsettled, *lacking.values()])
-        is_used &= is_known & ~is_lost
+        is_shown &= np.logical_or.reduce([statistics.has_all, *statistics.lacking.values()])
+        cannot_answer = np.logical_or.reduce([~is_used, windows.is_unsettled, *statistics.lacking.values()])
+        is_lost = is_shown & cannot_answer
+        is_used &= statistics.has_all & ~is_lost
         if request.takes_shares:
             # The edge moves past a window that cannot give its share, if its middle lies outside the range.
             is_lost &= is_inside | ~placed.is_moved
         is_moved = placed.is_moved & (is_used | ~is_inside)
-        within = Span(max(span.first, part.start), min(span.last, part.end - 1))
-        outcome = _Placed(times, is_used, is_lost, is_moved, is_split)
-        _add_caveats(part, finer, windows, outcome, within, request)
-        if request.lost is not None and is_lost.any():
-            lacking = {name: lacks & is_lost for name, lacks in lacking.items() if (lacks & is_lost).any()}
-            extremes = {
-                name: columns[name][is_lost] for name in _EXTREMES if name in columns.keys() - lacking
-            }
-            self._add_lost(request.lost, begins[is_lost], ends[is_lost], within, extremes)
-            needed_from = [
-                self._stored_from(part, name, ends[lacks].item(-1)) for name, lacks in lacking.items()
-            ]
-            if len(unfit_ends := ends[is_lost & (is_unsettled | is_chained)]):
-                needed_from.append(min(unfit_ends.item(-1), self._end))
-            request.lost.works_from = max([request.lost.works_from, *needed_from])
-        if not request.takes_shares:
-            # A range may be read in several spans, and each window must count in only one.
-            is_used &= (times >= span.first) & (times <= span.last)
-        if not is_used.any():
-            return
-        for name, kept in remains.extremes.items():
-            _EXTREMES[name](columns[name], kept, out=columns[name], where=remains.counts > 0)
-        used = {name: column[is_used] for name, column in columns.items()}
-        rows = self._as_summaries(times[is_used], counts[is_used], used)
-        rows = rows._replace(begin=np.maximum(begins[is_used], part.link.start), end=ends[is_used] - 1)
-        interrupts = remains.follows_others | ((remains.counts > 0) & ~is_used)
-        edges = [*changes(interrupts.cumsum()[is_used]).tolist(), rows.row_count]
-        yield from (rows.part(slice(begin, end)) for begin, end in pairwise(edges))
+        return _Placed(placed.times, is_used, is_lost, is_moved, placed.is_split), statistics
+
+    def _report_lost(
+        self, lost: Lost, part: Part, windows: _Windows, is_lost: Mask, statistics: _Statistics, within: Span
+    ) -> None:
+        """Add the lost windows to `lost`, with their extremes and the time from which the query would work."""
+        columns, ends = statistics.columns, windows.ends
+        lacking = {
+            name: lacks & is_lost for name, lacks in statistics.lacking.items() if (lacks & is_lost).any()
+        }
+        extremes = {name: columns[name][is_lost] for name in _EXTREMES if name in columns.keys() - lacking}
+        self._add_lost(lost, windows.begins[is_lost], ends[is_lost], within, extremes)
+        needed_from = [self._stored_from(part, name, ends[lacks].item(-1)) for name, lacks in lacking.items()]
+        if len(unfit_ends := ends[is_lost & (windows.is_unsettled | windows.is_chained)]):
+            needed_from.append(min(unfit_ends.item(-1), self._end))
+        lost.works_from = max([lost.works_from, *needed_from])
 
     def _placed(self, part: Part, windows: _Windows, request: _Request) -> _Placed:
         """Choose the rule for the cut windows of a part, and apply it."""
         moves_edges = request.moves_edges and self._moves_edges_in(part)
-        if request.cut_windows is CutWindows.AS_CHART:
+        if request.is_chart:
             is_fine = 0 < self._step_ns <= usual_ns(part.roll_up.width)
             return _as_in_chart(part, windows, self._span, self._grid if is_fine else None, moves_edges)
         if moves_edges or (request.takes_shares and request.cut_windows is CutWindows.AT_MIDDLE):
@@ -448,18 +467,14 @@ class RolledRead:
             return _at_middle_unless_kept(windows)
         return _without_cut(windows)
 
-    def _statistics(
-        self, part: Part, begins: Times, names: Collection[str], is_wanted: Mask, *, is_chart: bool
-    ) -> tuple[dict[str, Values], Mask, dict[str, Mask]]:
-        """Read the corrected statistics of some windows, unless none is wanted.
-
-        Return their columns, which windows have them all, and for each statistic the windows that never stored it.
-        """
+    def _statistics(self, part: Part, begins: Times, request: _Request, is_wanted: Mask) -> _Statistics:
+        """Read the statistics that a request needs of some windows, unless none of those is wanted."""
+        names = request.statistics
         columns: dict[str, Values] = {}
         lacking: dict[str, Mask] = {}
         has_all = np.ones(len(begins), np.bool_)
         if not is_wanted.any():
-            return columns, has_all, lacking
+            return _Statistics(columns, has_all, lacking)
         has_estimate = "last" in names and len(names) > 1
         for name in set(names) - {"last"} if has_estimate else names:
             columns[name], is_known = self._column(part, name, begins)
@@ -469,9 +484,9 @@ class RolledRead:
         if has_estimate:
             lasts, is_known = self._column(part, "last", begins)
             columns["last"] = np.where(is_known, lasts, *columns.values())
-        if "mean" in columns and not is_chart:
+        if "mean" in columns and not request.is_chart:
             lacking["count"] = part.lack("count", begins)
-        return columns, has_all, lacking
+        return _Statistics(columns, has_all, lacking)
 
     def _tested(self, part: Part, begins: Times, condition: Condition) -> tuple[Mask, Mask]:
         """Return in which windows all readings fail a condition, and in which the extremes do not settle it."""
@@ -612,6 +627,33 @@ def _within_part(part: Part, windows: _Windows, times: Times, is_used: Mask, is_
     is_split = windows.has_lost & windows.is_cut & (windows.ends - 1 > part.end - 1)
     lasts = np.where(is_split, min(part.end, TIME_MAX), windows.ends) - 1
     return _Placed(times.clip(part.link.start, lasts), is_used, np.zeros_like(is_used), is_moved, is_split)
+
+
+def _as_placed(part: Part, windows: _Windows, placed: _Placed, request: _Request) -> _Windows:
+    """Return the windows as they count: a split one ends with its part, and in a chart a chained one is cut."""
+    return windows._replace(
+        ends=np.where(placed.is_split, min(part.end, TIME_MAX), windows.ends),
+        counts=np.where(placed.is_split, windows.counts - windows.remains.counts, windows.counts),
+        is_cut=windows.is_cut | (windows.is_chained & request.is_chart),
+    )
+
+
+def _allow_for_remains(columns: dict[str, Values], windows: _Windows, is_split: Mask) -> None:
+    """Take the kept readings out of the means of split windows, and put them into the extremes of all."""
+    remains = windows.remains
+    if "mean" in columns and is_split.any():
+        with np.errstate(all="ignore"):
+            shifts = (columns["mean"] - remains.means) * remains.counts / windows.counts
+            columns["mean"] += np.where(is_split, shifts, 0)
+    for name, kept in remains.extremes.items():
+        _EXTREMES[name](columns[name], kept, out=columns[name], where=remains.counts > 0)
+
+
+def _runs(rows: Summaries, remains: _Remains, is_used: Mask) -> Iterator[Summaries]:
+    """Divide the rows of the used windows wherever the finer sources have readings between them."""
+    interrupts = remains.follows_others | ((remains.counts > 0) & ~is_used)
+    edges = [*changes(interrupts.cumsum()[is_used]).tolist(), rows.row_count]
+    return (rows.part(slice(begin, end)) for begin, end in pairwise(edges))
 
 
 def _add_caveats(
