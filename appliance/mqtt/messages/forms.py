@@ -24,8 +24,9 @@ from appliance.limits import KIB, MIB
 from appliance.mqtt.messages.item_labels import KnownLabels
 from appliance.mqtt.messages.parsed import MessageRefused, NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
-from appliance.mqtt.messages.reader import Exists, IsDiscovered, MessageReader
+from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters
+from appliance.mqtt.messages.value_filter import Exists, IsDiscovered
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.time_slice import finish
 from appliance.util.bounded_cache import BoundedCache

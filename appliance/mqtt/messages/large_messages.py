@@ -44,7 +44,7 @@ _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 class MessageNumbers:
     """The leaves of a message that hold numbers. Past the limit, it keeps only those that discovery names."""
 
-    __slots__ = ("_excess", "_excess_count", "optional", "required", "tags")
+    __slots__ = ("_dated_paths", "_excess", "_excess_count", "_further_rows", "optional", "required", "tags")
 
     def __init__(self) -> None:
         self.required: list[Leaf] = []
@@ -56,6 +56,24 @@ class MessageNumbers:
 
         self._excess: list[Leaf] = []
         self._excess_count = 0
+        self._dated_paths: set[str] = set()
+        self._further_rows: list[Leaf] = []
+        """The rows of a buffer after its first. The limits are about series, and these make none."""
+
+    def add(self, leaf: Leaf) -> bool:
+        """Keep a number, and return True. Return False if it is beyond VALUES_MAX."""
+        kept = self.optional if leaf.is_optional else self.required
+        if leaf.is_tag and is_tag(leaf):
+            self.tags.append(leaf)
+        elif leaf.time_ns and leaf.path in self._dated_paths:
+            self._further_rows.append(leaf)
+        elif len(kept) <= VALUES_MAX:
+            kept.append(leaf)
+            if leaf.time_ns:
+                self._dated_paths.add(leaf.path)
+        else:
+            return False
+        return True
 
     def add_excess(self, leaf: Leaf, *, is_named: bool) -> None:
         """Count a number beyond VALUES_MAX, and keep it only if discovery names it."""
@@ -63,13 +81,27 @@ class MessageNumbers:
         if is_named and len(self._excess) < VALUES_MAX:
             self._excess.append(leaf)
 
+    def if_few(self) -> list[Leaf] | None:
+        """Return all numbers if the message is small enough to be stored whole. Otherwise `choose` decides."""
+        if len(self.required) + len(self.optional) > SMALL_VALUES_MAX:
+            return None
+        return self.required + self.tags + self.optional + self._further_rows
+
     def choose(
         self, texts: list[Leaf], is_named: Callable[[Leaf], bool], found: ParsedMessage
     ) -> Steps[list[Leaf]]:
-        """Return the numbers of a large message to store, and count the others in `found`. Raises MessageRefused.
+        """Return the numbers of a large message to store, and count the others in `found`. Raises MessageRefused."""
+        kept = yield from self._within_limits(texts, is_named, found)
+        paths = {leaf.path for leaf in kept}
+        rows = [leaf for leaf in self._further_rows if leaf.path in paths]
+        if count := len(self._further_rows) - len(rows):
+            found.counts[left_out.REFUSED] += count
+        return kept + self.tags + rows
 
-        Forecasts and excess are left out, but not the numbers that discovery names (`is_named`).
-        """
+    def _within_limits(
+        self, texts: list[Leaf], is_named: Callable[[Leaf], bool], found: ParsedMessage
+    ) -> Steps[list[Leaf]]:
+        """Leave out forecasts and excess, but not the numbers that discovery names (`is_named`)."""
         required, every = self.required, self.required + self.optional
         is_forecast = yield from _is_forecast(every + texts)
         if not is_forecast and len(every) <= VALUES_MAX:
@@ -82,7 +114,7 @@ class MessageNumbers:
         for leaf in every:
             if is_named(leaf):
                 named.append(leaf)
-            elif is_too_large or leaf.is_optional or (drops_tables and _is_in_table(leaf)):
+            elif is_too_large or _is_dispensable(leaf, drops_tables=drops_tables):
                 dropped.append(leaf)
             else:
                 plain.append(leaf)
@@ -92,15 +124,22 @@ class MessageNumbers:
         if required and not (kept or self.tags):
             raise MessageRefused(reason)
         if is_too_large:
-            remark = found.why_cut = f"{reason}, so only those that discovery names are stored"
-        else:
-            remark = f"the lists of the message are not stored: {reason}"
+            found.why_cut = f"{reason}, so only those that discovery names are stored"
         if count := len(every) + self._excess_count - len(kept):
-            first = dropped[0] if dropped else every[-1]
-            found.leave_out(left_out.REFUSED, first.path, first.value, remark, count)
-            lost = counted(count, "number is", "numbers are")
-            found.past_limit = f"{reason}, so {lost} not stored, such as {first.series[1]}"
+            _count_dropped(found, count, dropped[0] if dropped else every[-1], reason, is_cut=is_too_large)
         return kept
+
+
+def _is_dispensable(leaf: Leaf, *, drops_tables: bool) -> bool:
+    return leaf.is_optional or (drops_tables and _is_in_table(leaf))
+
+
+def _count_dropped(found: ParsedMessage, count: int, first: Leaf, reason: str, *, is_cut: bool) -> None:
+    """Count numbers as left out, and explain it to the sender. is_cut: more than lists are left out."""
+    remark = found.why_cut if is_cut else f"the lists of the message are not stored: {reason}"
+    found.leave_out(left_out.REFUSED, first.path, first.value, remark, count)
+    lost = counted(count, "number is", "numbers are")
+    found.past_limit = f"{reason}, so {lost} not stored, such as {first.series[1]}"
 
 
 def is_tag(leaf: Leaf) -> bool:

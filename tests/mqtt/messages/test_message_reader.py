@@ -8,9 +8,10 @@ import json
 import pytest
 from paho.mqtt.client import topic_matches_sub
 
+from appliance.mqtt.messages.collector import TEXTS_MAX
 from appliance.mqtt.messages.large_messages import VALUES_MAX
 from appliance.mqtt.messages.parsed import MessageRefused
-from appliance.mqtt.messages.reader import TEXTS_MAX, read_message
+from appliance.mqtt.messages.reader import read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.from_tags import series_name
 from tests.memory_node import NOW_NS
