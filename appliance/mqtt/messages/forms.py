@@ -23,7 +23,7 @@ from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
 from appliance.mqtt.messages.item_labels import KnownLabels
 from appliance.mqtt.messages.parsed import MessageRefused, NameSource, ParsedMessage, Value
-from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
+from appliance.mqtt.messages.payload_times import TIME_KEYS, OwnTime, own_time
 from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.messages.value_filter import Exists, IsDiscovered
@@ -87,6 +87,11 @@ class _PayloadForm(Struct):
     fixed: dict[int, bytes] = field(default_factory=dict)
     """The last message's numbers at the indexes that a layout has found to be fixed."""
 
+    def set_layout(self, layout: _Layout | None) -> None:
+        """Record what the full parser has found for this form."""
+        self.is_parsed, self.layout = True, layout
+        self.fixed = layout.fixed if layout else {}
+
 
 class PayloadForms:
     def __init__(self, filters: Filters, exists: Exists) -> None:
@@ -100,17 +105,17 @@ class PayloadForms:
         """Read a message by the cached form of its topic. Return None if it needs the full parser."""
         if len(topic) + len(payload) > MESSAGE_BYTES_MAX:
             return None
-        undated, time_ns = payload, None
+        undated, time_key, time_ns = payload, b"", None
         unusable_times: dict[str, str] = {}
         if dated := _TIME_TEXT.search(payload):
-            time_ns, _, unusable_times, ahead_ns = own_time({dated[1].decode(): dated[2].decode()}, now_ns)
-            if ahead_ns is not None or (time_ns is None and not unusable_times):
+            if (time := _time_in_text(dated, now_ns)) is None:
                 return None
+            time_key, time_ns, unusable_times = dated[1], time.time_ns, time.unusable
             undated = payload[: dated.start(2)] + payload[dated.end(2) :]
         parts = _NUMBER.split(undated)
         pieces = parts[::2]
         # A payload without the text of its time differs from one whose time is empty.
-        pieces.append(dated[1] if dated else b"")
+        pieces.append(time_key)
         form = self._forms.get(topic)
         if form is None or form.pieces != pieces or form.unusable_times != unusable_times:
             size_bytes = len(topic) + len(payload) + (len(pieces) + payload.count(b",")) * _PART_BYTES
@@ -122,9 +127,7 @@ class PayloadForms:
             form.fixed, form.is_parsed = fixed, False
             return None
         if not form.is_parsed or (form.layout and self._is_outdated(form.layout, is_discovered)):
-            form.is_parsed = True
-            form.layout = self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered, {})
-            form.fixed = form.layout.fixed if form.layout else {}
+            form.set_layout(self._layout_of(topic, payload, dated, time_ns, now_ns, is_discovered, {}))
         if (layout := form.layout) is None:
             return None
         contents = [*map(float, numbers), *layout.constants]
@@ -205,6 +208,12 @@ class PayloadForms:
         return _Layout(
             replace(found, values=[]), series, indexes, constants, time_number, existing, discovered, fixed
         )
+
+
+def _time_in_text(dated: re.Match[bytes], now_ns: int) -> OwnTime | None:
+    """Read the time that a payload has as text. Return None if it is ahead, or no time: no form can report that."""
+    time = own_time({dated[1].decode(): dated[2].decode()}, now_ns)
+    return None if time.ahead_ns is not None or (time.time_ns is None and not time.unusable) else time
 
 
 def _have_time(values: list[Value], time_ns: int | None, time_text: str | None) -> bool:

@@ -6,7 +6,8 @@ Pure functions.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice, starmap
 from typing import Final
 
@@ -73,6 +74,7 @@ _CHANNEL_KEYS: Final = ("channel", "ch")
 """The keys that give the parts of a name, as `plain_key` spells them. The first of each group counts."""
 
 _KNOWN_KEYS: Final = frozenset((*_DEVICE_KEYS, *_SENSOR_KEYS, *_NAME_KEYS, *KIND_KEYS, "id"))
+_KNOWN_OR_TIME_KEYS: Final = _KNOWN_KEYS | {*TIME_KEYS}
 _NUMBER_KEYS: Final = frozenset(("n", *_QUANTITY_KEYS))
 """A number at one of these is a reading, such as a count of samples, unless the item has a key for its value."""
 
@@ -141,46 +143,86 @@ def declared_item(position: Leaf, members: Members, keys: TopicKeys, now_ns: int
 
 def guessed_item(position: Leaf, members: Members, now_ns: int, *, wants_label: bool) -> Item:
     """Find the name, the time and the label of an item by its keys."""
-    content = {plain_key(key): value for key, value in members}
-    time = own_time(content, now_ns, ITEM_TIME_KEYS)
-    time_ns = time.time_ns or _source_time_ns(content.get("value"), now_ns)
-    quality = quality_of(members)
-    has_other_id = any(_ID_KEY.search(key[-4:]) and plain_key(key) not in _KNOWN_KEYS for key, _ in members)
-    may_be_numbered = bool(time.keys or time.unusable) and quality is None
-    undated = {key: value for key, value in content.items() if key not in time.keys}
+    guess = _Guess(position, members, now_ns)
+    name_parts = guess.name_parts()
+    item = guess.named(name_parts)
+    if wants_label:
+        item.label = label_of(item.members, name_parts, is_row=guess.is_labelled_as_row(item))
+    item.may_vary = guess.may_vary(item)
+    if not item.name and (own_id := guess.id_of_bare_value()):
+        item.as_tag = replace(guess.named({"id": own_id}), may_vary=item.may_vary)
+        if own_id.isdigit() and not QUALITY_CODE_KEYS.isdisjoint(guess.content):
+            return item.as_tag
+    return item
 
-    def named(parts: dict[str, str]) -> Item:
+
+class _Guess:
+    """What the keys of an item say about it, where the owner has declared none."""
+
+    __slots__ = (
+        "_has_other_id",
+        "_members",
+        "_position",
+        "_quality",
+        "_time",
+        "_time_ns",
+        "_undated",
+        "content",
+    )
+
+    def __init__(self, position: Leaf, members: Members, now_ns: int) -> None:
+        self._position = position
+        self._members = members
+        self.content = content = {plain_key(key): value for key, value in members}
+        self._time = time = own_time(content, now_ns, ITEM_TIME_KEYS)
+        self._time_ns = time.time_ns or _source_time_ns(content.get("value"), now_ns)
+        self._quality = quality_of(members)
+        self._has_other_id = any(
+            _ID_KEY.search(key[-4:]) and plain_key(key) not in _KNOWN_KEYS for key, _ in members
+        )
+        self._undated = {key: value for key, value in content.items() if key not in time.keys}
+
+    def name_parts(self) -> dict[str, str]:
+        may_be_numbered = bool(self._time.keys or self._time.unusable) and self._quality is None
+        return _name_parts(self._undated, has_other_id=self._has_other_id, may_be_numbered=may_be_numbered)
+
+    def named(self, parts: dict[str, str]) -> Item:
+        """Return the item under the name that these parts make."""
+        time, quality = self._time, self._quality
         used = {*parts, *time.keys, plain_key(quality[0]) if quality and parts else None}
         return Item(
-            position,
-            tuple(member for member in members if plain_key(member[0]) not in used),
+            self._position,
+            tuple(member for member in self._members if plain_key(member[0]) not in used),
             ".".join(starmap(name_part, parts.items())),
             tuple(parts),
             is_unique=not parts.keys() <= {*KIND_KEYS},
-            time_ns=time_ns,
+            time_ns=self._time_ns,
             is_ahead=time.ahead_ns is not None,
-            is_row=time_ns is not None and not has_other_id and "id" not in content,
-            unit=unit_of(content),
+            is_row=self._time_ns is not None and not self._has_other_id and "id" not in self.content,
+            unit=unit_of(self.content),
             has_full_name=any(
                 key not in _PARTIAL_NAME_KEYS and not text.isdigit() for key, text in parts.items()
             ),
         )
 
-    name_parts = _name_parts(undated, has_other_id=has_other_id, may_be_numbered=may_be_numbered)
-    item = named(name_parts)
-    if wants_label:
-        # An id may be what tells such items apart. Their texts can then be new each time, as a gateway's token is.
-        has_id = has_other_id or name_text(content.get("id")).isdigit()
-        is_row = time_ns is not None and bool(item.name or not has_id)
-        item.label = label_of(item.members, name_parts, is_row=is_row)
-    may_be_dated = bool(time_ns or time.unusable) or isinstance(content.get("value"), tuple)
-    item.may_vary = bool(item.name or item.label) or may_be_dated or not _NAMING_KEYS.isdisjoint(content)
-    own_id = "" if item.name or has_other_id else name_text(content.get("id"))
-    if own_id and _is_bare_value(undated):
-        item.as_tag = replace(named({"id": own_id}), may_vary=item.may_vary)
-        if own_id.isdigit() and not QUALITY_CODE_KEYS.isdisjoint(content):
-            return item.as_tag
-    return item
+    def is_labelled_as_row(self, item: Item) -> bool:
+        """Return whether the item has a time, and either a name or no id.
+
+        An id may be what tells such items apart. Their texts can then be new each time, as a gateway's token is.
+        """
+        has_id = self._has_other_id or name_text(self.content.get("id")).isdigit()
+        return self._time_ns is not None and bool(item.name or not has_id)
+
+    def may_vary(self, item: Item) -> bool:
+        """Return whether the item's series may depend on its numbers or the clock."""
+        content = self.content
+        may_be_dated = bool(self._time_ns or self._time.unusable) or isinstance(content.get("value"), tuple)
+        return bool(item.name or item.label) or may_be_dated or not _NAMING_KEYS.isdisjoint(content)
+
+    def id_of_bare_value(self) -> str:
+        """Return the only id of an item that is a bare value, which may be that of a tag. Otherwise return ""."""
+        own_id = "" if self._has_other_id else name_text(self.content.get("id"))
+        return own_id if own_id and _is_bare_value(self._undated) else ""
 
 
 def _source_time_ns(value: object, now_ns: int) -> int | None:
@@ -219,22 +261,11 @@ def _name_parts(content: dict[str, object], *, has_other_id: bool, may_be_number
     may_be_numbered: it may be a row of a buffer, whose id is new each time.
     """
     has_value = not VALUE_KEYS.isdisjoint(content)
-    has_other_members = bool(content.keys() - _KNOWN_KEYS - {*TIME_KEYS})
-
-    def is_reading(key: str, text: str) -> bool:
-        may_number_it = has_other_members and key not in _NUMBER_KEYS and "." not in text
-        return not (has_value or may_number_it) and NUMBER.fullmatch(text) is not None
-
-    def first(keys: tuple[str, ...]) -> dict[str, str]:
-        texts = ((key, name_text(content[key])) for key in keys if key in content)
-        return next(({key: text} for key, text in texts if text and not is_reading(key, text)), {})
-
+    first = partial(_first_name, content)
     device, name = first(_DEVICE_KEYS) | first(_SENSOR_KEYS), first(_NAME_KEYS) | first(_QUANTITY_KEYS)
     own_id, kind = first(("id",)), first(KIND_KEYS)
     if has_value and not (name or own_id):
-        name = first(
-            tuple(key for key in content if key not in _KNOWN_KEYS and _OTHER_NAME_KEY.fullmatch(key))
-        )
+        name = first(_other_name_keys(content))
     if own_id and may_be_numbered and _SERIAL.search(own_id["id"]):
         own_id, has_other_id = {}, True
     if has_other_id and not (device or name):
@@ -243,6 +274,27 @@ def _name_parts(content: dict[str, object], *, has_other_id: bool, may_be_number
         # After a name, a kind is needed only to say what the one value measures.
         kind = {}
     return device | first(_CHANNEL_KEYS) | (name or own_id) | kind
+
+
+def _first_name(content: dict[str, object], keys: Iterable[str]) -> dict[str, str]:
+    """Return the first of these keys whose value is a name, with that name. The result is empty if there is none."""
+    for key in keys:
+        if key in content and (text := name_text(content[key])) and not _is_reading(content, key, text):
+            return {key: text}
+    return {}
+
+
+def _is_reading(content: dict[str, object], key: str, text: str) -> bool:
+    """Return whether a key that could name an item holds its reading: a number, where no other member is the value."""
+    if not content.keys().isdisjoint(VALUE_KEYS) or NUMBER.fullmatch(text) is None:
+        return False
+    has_other_members = not content.keys() <= _KNOWN_OR_TIME_KEYS
+    may_number_it = has_other_members and key not in _NUMBER_KEYS and "." not in text
+    return not may_number_it
+
+
+def _other_name_keys(content: dict[str, object]) -> Iterator[str]:
+    return (key for key in content if key not in _KNOWN_KEYS and _OTHER_NAME_KEY.fullmatch(key))
 
 
 def tell_all_apart(items: list[Item]) -> Steps[None]:
