@@ -44,7 +44,7 @@ from appliance.web.views.alarms import AlarmIndex, firing_alarms, get_alarms
 from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
-from appliance.web.views.chart import get_chart
+from appliance.web.views.chart.route import get_chart
 from appliance.web.views.correcting.routes import get_mark, get_preview, get_struck
 from appliance.web.views.curves import Curves, get_curves
 from appliance.web.views.folding import Folding

@@ -9,7 +9,7 @@ import pytest
 from appliance.names.policies import Policy, RollUp
 from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.query.spec import QuerySpec
-from appliance.web.views.chart import FIGURES
+from appliance.web.views.chart.line import STATISTICS
 from appliance.web.views.store_reads import read_columns
 from tests.web.views.uneven_sensors import BEGIN, DAY, HOUR, roll_up
 from tests.web.web_port import MS, get, store
@@ -122,7 +122,7 @@ async def test_the_figures_of_a_line_are_those_of_a_single_total(http, node, min
         end = start + rng.randrange(HOUR, rng.choice([10, 48]) * HOUR, HOUR // 6)
         asked = {"start": start, "end": end, "timezone": "UTC", "points": rng.choice([10, 16, 600])}
         answer = await get(http, "chart", sensor=NAME[0], metric=NAME[1], **asked)
-        spec = QuerySpec(*NAME, start * MS, end * MS, aggregations=FIGURES, as_chart=True)
+        spec = QuerySpec(*NAME, start * MS, end * MS, aggregations=STATISTICS, as_chart=True)
         totals = [values[0] for _, values in (await read_columns(node, spec)).values()]
         assert [answer["span_min"], answer["span_max"], answer["span_last"]] == totals, asked
         assert answer["span_min"] <= min(answer["min"]) <= max(answer["max"]) <= answer["span_max"], asked

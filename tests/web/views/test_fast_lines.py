@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from appliance.web.views.chart import READINGS_MAX
+from appliance.web.views.chart.request import READINGS_MAX
 from tests.web.web_port import get, store
 
 BEGIN = 20_000 * 86_400_000

@@ -17,7 +17,8 @@ from appliance.node.access.logins import VIEWER
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKind, SeriesCorrections
-from appliance.web.views.chart import ChartAnswer, get_chart
+from appliance.web.views.chart.answer import ChartAnswer
+from appliance.web.views.chart.route import get_chart
 from appliance.web.views.correcting.placing import stored_corrections
 from appliance.web.views.correcting.survey import Survey, TimedValue, marked_reading
 from appliance.web.views.parameters import series_part, time_span
