@@ -328,6 +328,15 @@ def _nearest(word: str, known: list[str]) -> str:
     return f": did you mean {close[0]!r}?" if close else ""
 
 
+def _split_if_list(key: str, text: str) -> object:
+    """Return the items of a list that a flag or a variable gives as one text. Any other text stays as it is."""
+    if key == "initial_members":
+        return parse_members(text)
+    if key in ("topics", "allow_origins"):
+        return [item.strip() for item in text.split(",") if item.strip()]
+    return text
+
+
 def _convert(source: str, section: str, key: str, value: object, *, is_text: bool) -> object:
     """Convert one option's value to its field's type. Raises ConfigurationError for an unknown key or a bad value.
 
@@ -337,10 +346,8 @@ def _convert(source: str, section: str, key: str, value: object, *, is_text: boo
     if key not in fields:
         raise ConfigurationError(f"{source}: unknown key '{section}.{key}'{_key_hint(section, key)}")
     try:
-        if is_text and isinstance(value, str) and key == "initial_members":
-            value = parse_members(value)
-        if is_text and isinstance(value, str) and key in ("topics", "allow_origins"):
-            value = [item.strip() for item in value.split(",") if item.strip()]
+        if is_text and isinstance(value, str):
+            value = _split_if_list(key, value)
         if (section, key) == ("web", "allow_origins"):
             value = [exact_origin(origin) for origin in msgspec.convert(value, list[str])]
         if value and isinstance(value, str) and (section, key) == ("web", "url"):

@@ -123,10 +123,16 @@ def set_target(
     row: Row = {"target": name, "kind": result.kind}
     settings = {key: value for key, value in _row(result).items() if key in ("heartbeat", "node_problems")}
     emit_change(row | settings, row | set_result(response), output)
-    alarms = () if stored.name else connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).alarms
-    if firing := [one.alarm.name for one in alarms if one.ringing and not one.alarm.to]:
-        note(f"these alarms fire already, so it gets only their reminders and their end: {', '.join(firing)}")
+    if not stored.name:
+        _note_firing_alarms(connection)
     note(f"try it with `{shell_command('raftberry alarm test', name)}`")
+
+
+def _note_firing_alarms(connection: Connection) -> None:
+    """Name the alarms whose beginning a new target has missed."""
+    states = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).alarms
+    if firing := [state.alarm.name for state in states if state.ringing and not state.alarm.to]:
+        note(f"these alarms fire already, so it gets only their reminders and their end: {', '.join(firing)}")
 
 
 @target.command(name="list")

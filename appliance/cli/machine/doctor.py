@@ -103,7 +103,9 @@ def doctor(connection: Connection, data: str | None, show_all: bool, bundle: Pat
     else:
         has_data = scope is Scope.SERVICE or data is not None
         findings += [
-            one for one in check_machine(config.data) if has_data or one.what not in OF_DATA_DIRECTORY
+            finding
+            for finding in check_machine(config.data)
+            if has_data or finding.what not in OF_DATA_DIRECTORY
         ]
     responses = list(_check_node(connection))
     cluster_id = _cluster_id(connection)
@@ -118,17 +120,22 @@ def doctor(connection: Connection, data: str | None, show_all: bool, bundle: Pat
     emit_fitted([_row(finding) for finding in shown], COLUMNS, output, narrow=COLUMNS)
     sys.stdout.flush()
     if bundle is not None:
-        gap = log_gap()
-        log = "\n".join(filter(None, (gap, system_log())))
-        with bundle.open("wb") as file:
-            rows = [_row(finding) for finding in findings]
-            write_bundle(file, connection, rows, configuration=configuration_text(config), log=log)
-        note(f"wrote {bundle}: read it before you send it to somebody")
-        if gap:
-            note(gap)
+        _save_bundle(bundle, connection, config, findings)
     if not shown:
         note(f"nothing to change: {len(findings)} checks were well; see them with --all")
     return EXIT_ERROR if any(finding.harm <= Harm.STOPS for finding in findings) else EXIT_OK
+
+
+def _save_bundle(path: Path, connection: Connection, config: Config, findings: list[Finding]) -> None:
+    """Write the support bundle, and say if its log is incomplete."""
+    gap = log_gap()
+    log = "\n".join(filter(None, (gap, system_log())))
+    with path.open("wb") as file:
+        rows = [_row(finding) for finding in findings]
+        write_bundle(file, connection, rows, configuration=configuration_text(config), log=log)
+    note(f"wrote {path}: read it before you send it to somebody")
+    if gap:
+        note(gap)
 
 
 @click.command("bundle-for-node")
