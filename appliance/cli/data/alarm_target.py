@@ -48,17 +48,17 @@ def target() -> None:
     """
 
 
-def target_options(one: alarm_pb2.AlarmTargetState) -> Options:
+def target_options(target: alarm_pb2.AlarmTargetState) -> Options:
     return {
-        "--as": one.kind or None,
-        "--heartbeat": duration_option(one.heartbeat_nano),
-        "--no-node-problems": one.no_node_problems,
+        "--as": target.kind or None,
+        "--heartbeat": duration_option(target.heartbeat_nano),
+        "--no-node-problems": target.no_node_problems,
     }
 
 
 def _read_target(connection: Connection, typed: Mapping[str, Any]) -> alarm_pb2.AlarmTargetState:
     targets = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest()).targets
-    return next((one for one in targets if one.name == typed["name"]), alarm_pb2.AlarmTargetState())
+    return next((target for target in targets if target.name == typed["name"]), alarm_pb2.AlarmTargetState())
 
 
 @target.command(name="set")
@@ -149,9 +149,9 @@ def list_targets(connection: Connection, output: str) -> None:
     sys.stdout.flush()
     if response.are_targets_hidden:
         note("this token may not see the targets: that needs --operator, or --read '*'")
-    for one in response.targets:
-        if one.failure:
-            note(f"warning: the last message to {one.name} failed: {one.failure}")
+    for target in response.targets:
+        if target.failure:
+            note(f"warning: the last message to {target.name} failed: {target.failure}")
 
 
 @target.command(name="delete")
@@ -186,20 +186,23 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
     listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     if listed.are_targets_hidden:
         raise PermissionDenied("testing a target needs a token with --operator: nothing was sent")
-    targets = {one.name: one for one in listed.targets}
+    targets = {target.name: target for target in listed.targets}
     names = [name] if name else list(targets)
     if not given("--timeout"):
         connection.timeout_s = TEST_TIMEOUT_S
     responses = [
-        connection.call(TEST_ALARM_TARGET, alarm_pb2.TestAlarmTargetRequest(target=one), is_repeatable=False)
-        for one in names
+        connection.call(
+            TEST_ALARM_TARGET, alarm_pb2.TestAlarmTargetRequest(target=target_name), is_repeatable=False
+        )
+        for target_name in names
     ]
-    rows = [_test_row(one, response) for one, response in zip(names, responses, strict=True)]
+    rows = [_test_row(target_name, response) for target_name, response in zip(names, responses, strict=True)]
     emit(rows, TEST_COLUMNS, output)
     if not names:
         note("there is no target: `sudo raftberry alarm target set phone` sets one")
     if any(
-        response.sent and targets[one].kind == "json" for one, response in zip(names, responses, strict=True)
+        response.sent and targets[target_name].kind == "json"
+        for target_name, response in zip(names, responses, strict=True)
     ):
         note(
             "some receivers take every message, Home Assistant also one to an unknown id: look whether it came"
@@ -208,15 +211,15 @@ def test(context: click.Context, connection: Connection, name: str | None, outpu
         context.exit(EXIT_ERROR)
 
 
-def _row(one: alarm_pb2.AlarmTargetState) -> Row:
+def _row(target: alarm_pb2.AlarmTargetState) -> Row:
     return {
-        "target": one.name,
-        "kind": one.kind,
-        "address": one.address,
-        "heartbeat": format_duration(one.heartbeat_nano) if one.heartbeat_nano else None,
-        "waiting": one.waiting_count,
-        "node_problems": not one.no_node_problems,
-        "failure": one.failure or None,
+        "target": target.name,
+        "kind": target.kind,
+        "address": target.address,
+        "heartbeat": format_duration(target.heartbeat_nano) if target.heartbeat_nano else None,
+        "waiting": target.waiting_count,
+        "node_problems": not target.no_node_problems,
+        "failure": target.failure or None,
     }
 
 

@@ -187,7 +187,11 @@ def _check_node(connection: Connection) -> Iterator[Finding]:
     elif status.shared_address:
         found = f"no node holds {status.shared_address}: devices that use it reach none"
         yield Finding(Harm.STOPS, "address", found, "`raftberry address` says why")
-    urgent = {one.text for one in status.problems if one.severity in (Severity.OUTAGE, Severity.CRITICAL)}
+    urgent = {
+        problem.text
+        for problem in status.problems
+        if problem.severity in (Severity.OUTAGE, Severity.CRITICAL)
+    }
     for alarm in status.alarms:
         yield Finding(
             Harm.STOPS if not status.has_quorum else Harm.URGENT if alarm in urgent else Harm.SLOWS,

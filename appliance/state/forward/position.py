@@ -112,8 +112,8 @@ class MarkedPosition:
         is_selected = self.is_selected[rows]
         whole = np.array(
             [
-                stats.array[one, rows[is_selected]]
-                for one in (SERIES_REF, FIRST_TIME, LAST_TIME, READING_COUNT)
+                stats.array[column, rows[is_selected]]
+                for column in (SERIES_REF, FIRST_TIME, LAST_TIME, READING_COUNT)
             ]
         )
         _, stored = marks.cut(
@@ -133,7 +133,7 @@ class MarkedPosition:
             None, [self._series.find(*correction.names), *self._series.roll_ups_of({correction.names})]
         )
         stored = self.stored_from(
-            correction.span.first, np.sort(np.array([one.row for one in named], np.int64))
+            correction.span.first, np.sort(np.array([series.row for series in named], np.int64))
         )
         stored = marks.joined(NO_MARKS, stored, self.open.series_max)
         spans = marks.spans_of(np.unique(stored[REF]), Span(TIME_MIN, correction.span.last))
@@ -156,7 +156,9 @@ class MarkedPosition:
         """Clear the closed marks that the receiver does not lack, and close the open ones."""
         columns = confirmation.series, confirmation.from_unix_nano, confirmation.reading_counts
         is_unjudged = self.closed[REF] >= (confirmation.series_end or TIME_MAX)
-        lacked = marks.lacked(self.closed[:, ~is_unjudged], *(np.array(one[:], np.int64) for one in columns))
+        lacked = marks.lacked(
+            self.closed[:, ~is_unjudged], *(np.array(column[:], np.int64) for column in columns)
+        )
         self.closed = marks.joined(
             np.hstack((lacked, self.closed[:, is_unjudged])), self.open.all(), self.open.series_max
         )
@@ -171,8 +173,8 @@ class MarkedPosition:
         """Return the earliest marked time of a series, or TIME_MAX."""
         ref = self._series.stats.ref[row]
         firsts = (
-            one[FIRST, one[REF].searchsorted(ref) : one[REF].searchsorted(ref, "right")]
-            for one in (self.closed, self.open.late)
+            generation[FIRST, generation[REF].searchsorted(ref) : generation[REF].searchsorted(ref, "right")]
+            for generation in (self.closed, self.open.late)
         )
         return int(min(column.min(initial=self.open.tail_start(row)) for column in firsts))
 

@@ -175,15 +175,20 @@ class MarkTable:
     def corrected_count(self, sensor: str, metric: str) -> int:
         """Return the number of positions that send a series corrected."""
         return sum(
-            one.header.is_corrected and one.selects(sensor, metric) for one in self._positions.values()
+            position.header.is_corrected and position.selects(sensor, metric)
+            for position in self._positions.values()
         )
 
     def _bound_commands(self) -> None:
         """Delete the oldest position of the caller that has the most, so that no token can push out all others."""
-        headers = {key: one.header for key, one in self._positions.items() if one.header.is_by_hand}
+        headers = {
+            key: position.header for key, position in self._positions.items() if position.header.is_by_hand
+        }
         if len(headers) > FORWARD_COMMAND_POSITIONS_MAX:
             counts = Counter(header.caller for header in headers.values())
-            self.delete(min((-counts[one.caller], one.revision, key) for key, one in headers.items())[-1])
+            self.delete(
+                min((-counts[header.caller], header.revision, key) for key, header in headers.items())[-1]
+            )
 
     def confirm(self, change: forwarding_pb2.ConfirmMarks, index: int) -> None:
         """Apply a confirmation. Raises NotApplied, with nothing changed."""

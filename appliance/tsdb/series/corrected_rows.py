@@ -95,7 +95,10 @@ class _IntervalTable:
     """
 
     def __init__(self, by_series: list[SeriesCorrections]) -> None:
-        self._intervals = [Interval(0, 0, ("", "")), *(one for own in by_series for one in own.intervals)]
+        self._intervals = [
+            Interval(0, 0, ("", "")),
+            *(interval for own in by_series for interval in own.intervals),
+        ]
         firsts, lasts, _, lows, highs, conversions = zip(*self._intervals, strict=True)
         self._owners = np.arange(-1, len(by_series)).repeat([1, *(len(own.intervals) for own in by_series)])
         self._lasts = np.array(lasts, np.int64)
@@ -103,7 +106,7 @@ class _IntervalTable:
         self._highs = np.array(highs)
         self._converts = np.array([own.converts for own in by_series])
         alike: dict[object, int] = {}
-        self._alike = np.array([alike.setdefault(one, index) for index, one in enumerate(conversions)])
+        self._alike = np.array([alike.setdefault(steps, index) for index, steps in enumerate(conversions)])
         """For each interval, the first with the same conversions."""
 
         self._edges = np.unique(np.array(firsts, np.int64))

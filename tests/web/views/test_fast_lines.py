@@ -53,7 +53,7 @@ async def test_extremes_have_their_times_and_a_span_of_single_readings(node, htt
     values = dict.fromkeys(range(0, 60_000, 10), 3.1) | {41_230: 8.45, 50_000: 8.45, 33_330: 1.4}
     await store(node, ("pump", "bar"), {BEGIN + at: value for at, value in values.items()})
     answer = await chart(http, "bar", 0, end, 100)
-    assert [answer[one]["time_ms"] - BEGIN for one in ("lowest", "highest")] == [33_330, 41_230]
+    assert [answer[extreme]["time_ms"] - BEGIN for extreme in ("lowest", "highest")] == [33_330, 41_230]
     reach = answer["highest"]["reach_ms"]
     near = await chart(http, "bar", 41_230 - reach, 41_230 + reach, 800)
     assert (near["step_ms"], near["highest"]["time_ms"]) == (0, BEGIN + 41_230)
