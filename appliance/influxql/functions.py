@@ -71,7 +71,7 @@ class Aggregate(_OfPoints, frozen=True):
     """Whether the parts that `merge` joins must follow each other in time."""
 
     statistics: tuple[str, ...] = ()
-    """The statistics of the store that equal the result of `reduce`."""
+    """The statistics of the store that equal the result of `reduce`. With them, it goes on with roll-ups."""
 
     is_selector: bool = False
     """Whether the result is one of the points, so that it has a time, tags and other fields."""
