@@ -9,6 +9,7 @@ from appliance.errors import InvalidArgument
 from appliance.state.alarms.quiet_hours import QuietHours, minute_text, parse_minute
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.times.calendar_windows import find_zone
+from appliance.util.fields import message_of, record_of
 from raftberry.v1 import alarm_pb2
 
 _CONDITIONS: Final = {
@@ -44,7 +45,9 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
     if alarm.within_nano and condition is not Condition.COUNTS_ABOVE:
         raise InvalidArgument("alarm.within_nano", f"set beside {kind}; it belongs to counts_above")
     limit = getattr(alarm, kind) if kind in ("above", "below", "counts_above") else 0.0
-    return Rule(
+    return record_of(
+        Rule,
+        alarm,
         name=validate.name("alarm.name", alarm.name or unnamed),
         sensor=validate.required_pattern("alarm.sensor", alarm.sensor),
         metric=validate.required_pattern("alarm.metric", alarm.metric),
@@ -54,12 +57,8 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
         for_ns=alarm.silent_nano if condition is Condition.SILENT else alarm.for_nano,
         to=tuple(dict.fromkeys(validate.name("alarm.to", name) for name in alarm.to)),
         text=alarm.is_text or alarm.is_not_text,
-        repeat_ns=alarm.repeat_nano,
-        within_ns=alarm.within_nano,
         quiet=_quiet_from(alarm.quiet) if alarm.HasField("quiet") else None,
-        no_silence_notice=alarm.no_silence_notice,
         then=tuple(dict.fromkeys(validate.name("alarm.then", name) for name in alarm.then)),
-        after_ns=alarm.after_nano,
     )
 
 
@@ -73,26 +72,18 @@ def _quiet_from(hours: alarm_pb2.QuietHours) -> QuietHours:
 
 
 def alarm_message(rule: Rule) -> alarm_pb2.Alarm:
-    message = alarm_pb2.Alarm(
-        name=rule.name,
-        sensor=rule.sensor,
-        metric=rule.metric,
-        to=rule.to,
-        repeat_nano=rule.repeat_ns,
-        then=rule.then,
-        after_nano=rule.after_ns,
-    )
-    message.within_nano = rule.within_ns
+    message = message_of(alarm_pb2.Alarm, rule)
     if rule.quiet:
         message.quiet.start = minute_text(rule.quiet.start_minute)
         message.quiet.end = minute_text(rule.quiet.end_minute)
         message.quiet.time_zone = rule.quiet.time_zone
     if rule.is_silence:
         message.silent_nano = rule.for_ns
+        # `rule_from` refuses these beside silent_nano.
+        message.for_nano = 0
+        message.no_silence_notice = False
         return message
     setattr(message, _FIELDS[rule.condition], rule.text if rule.is_on_text else rule.limit)
     if not rule.is_on_text:
         message.until = rule.until
-    message.for_nano = rule.for_ns
-    message.no_silence_notice = rule.no_silence_notice
     return message

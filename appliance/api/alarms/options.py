@@ -2,28 +2,52 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from appliance.util.options import Options, duration_option, number_option
 from raftberry.v1 import alarm_pb2
 
+_ARGUMENTS: Final = ("name", "sensor", "metric")
+_READING_ORDER: Final = (
+    "above", "below", "counts_above", "within_nano", "is_text", "is_not_text", "silent_nano", "until", "for_nano",
+    "to", "then", "after_nano", "repeat_nano", "quiet",
+)  # fmt: skip
+_FIELDS: Final = [
+    name
+    for name in dict.fromkeys((*_READING_ORDER, *alarm_pb2.Alarm.DESCRIPTOR.fields_by_name))
+    if name not in _ARGUMENTS
+]
+"""The fields that are options. Those that `_READING_ORDER` lacks come last."""
 
-def alarm_options(rule: alarm_pb2.Alarm) -> Options:
-    limits = {kind: getattr(rule, kind) for kind in ("above", "below", "counts_above") if rule.HasField(kind)}
-    has_until = rule.HasField("until") and rule.until not in limits.values()
-    return {
-        "--above": number_option(rule.above) if "above" in limits else None,
-        "--below": number_option(rule.below) if "below" in limits else None,
-        "--counts-above": number_option(rule.counts_above) if "counts_above" in limits else None,
-        "--within": duration_option(rule.within_nano),
-        "--is": rule.is_text if rule.HasField("is_text") else None,
-        "--is-not": rule.is_not_text if rule.HasField("is_not_text") else None,
-        "--silent": duration_option(rule.silent_nano),
-        "--until": number_option(rule.until) if has_until else None,
-        "--for": duration_option(rule.for_nano),
-        "--to": list(rule.to),
-        "--then": list(rule.then),
-        "--after": duration_option(rule.after_nano),
-        "--repeat": duration_option(rule.repeat_nano),
-        "--quiet": [f"{rule.quiet.start}-{rule.quiet.end}"] if rule.HasField("quiet") else [],
-        "--timezone": rule.quiet.time_zone or None,
-        "--no-silence-notice": rule.no_silence_notice,
-    }
+OptionValue = bool | str | list[str] | None
+
+
+def alarm_options(alarm: alarm_pb2.Alarm) -> Options:
+    """Describe each field of an alarm as the option of the same name, such as `--repeat 1h` for `repeat_nano`."""
+    options: dict[str, OptionValue] = {}
+    for name in _FIELDS:
+        if name == "quiet":
+            hours = f"{alarm.quiet.start}-{alarm.quiet.end}"
+            options["--quiet"] = [hours] if alarm.HasField("quiet") else []
+            options["--timezone"] = alarm.quiet.time_zone or None
+        else:
+            flag = "--" + name.removesuffix("_nano").removesuffix("_text").replace("_", "-")
+            options[flag] = _option_value(alarm, name)
+    kind = alarm.WhichOneof("condition")
+    if kind in ("above", "below", "counts_above") and alarm.until == getattr(alarm, kind):
+        options["--until"] = None
+    return options
+
+
+def _option_value(alarm: alarm_pb2.Alarm, name: str) -> OptionValue:
+    field = alarm.DESCRIPTOR.fields_by_name[name]
+    value = getattr(alarm, name)
+    if field.is_repeated:
+        return list(value)
+    if isinstance(value, bool):
+        return value
+    if not (alarm.HasField(name) if field.has_presence else value):
+        return None
+    if name.endswith("_nano"):
+        return duration_option(value)
+    return value if isinstance(value, str) else number_option(value)

@@ -10,10 +10,11 @@ import { useAnswer } from "../ui/hooks.js";
 import { Button, breakable, classes, OwnerNotice, toast, unbroken } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { ownName, SeriesPicker } from "../ui/series-picker.js";
+import { alarmOf, escalates, firstValues } from "./alarm-values.js";
 import * as condition from "./condition.js";
-import { Folded, freeName, isPattern, NameField, TimeField, timeOf, timeValues } from "./fields.js";
+import { Folded, freeName, isPattern, NameField, TimeField } from "./fields.js";
 import { isSet } from "./numbers.js";
-import { QuietFields, quietOf, quietValues } from "./quiet-hours.js";
+import { QuietFields } from "./quiet-hours.js";
 import { editTarget } from "./target-form.js";
 
 /**
@@ -51,45 +52,6 @@ async function silenceFor(name) {
   const found = await get("/api/v1/curves", { s: keyOf(name) }).catch(() => null);
   return condition.likeliestSilence(found?.curves[0].silence_max);
 }
-
-/** @param {Partial<Proto.Alarm>} alarm @param {ListedSeries} [series] @returns {Values} */
-function firstValues(alarm, series) {
-  const { name = "", sensor, metric, to = [], then = [] } = alarm;
-  const when = condition.conditionValues(alarm);
-  return {
-    name,
-    sensor,
-    metric,
-    ...when,
-    ...(series && !name ? condition.likeliest(series) : condition.reworded(when, series)),
-    ...timeValues("repeat", alarm.repeat_nano),
-    ...quietValues(alarm),
-    also_silent: false,
-    no_silence_notice: Boolean(alarm.no_silence_notice),
-    all_targets: !to.length,
-    ...Object.fromEntries(to.map((target) => [`to_${target}`, true])),
-    ...timeValues("after", alarm.after_nano),
-    ...Object.fromEntries(then.map((target) => [`then_${target}`, true])),
-  };
-}
-
-/** Return whether a time for the escalation is chosen, which may be "Other…". @param {Values} values */
-const escalates = (values) => values.after !== "0";
-
-/** Return the alarm that values mean. @param {Values} values @param {string[]} targets those on offer */
-const alarmOf = (values, targets) => ({
-  name: values.name,
-  sensor: values.sensor,
-  metric: values.metric,
-  ...condition.conditionOf(values),
-  to: values.all_targets ? [] : targets.filter((target) => values[`to_${target}`]),
-  // biome-ignore lint/suspicious/noThenProperty: it is the name in the API, and a list makes no promise of an object.
-  then: escalates(values) ? targets.filter((target) => values[`then_${target}`]) : [],
-  after_nano: timeOf(values, "after"),
-  repeat_nano: timeOf(values, "repeat"),
-  quiet: quietOf(values),
-  no_silence_notice: values.no_silence_notice && values.condition !== "silent_nano",
-});
 
 /** @param {{ alarm?: Proto.Alarm, first: Values, listed: Proto.ListAlarmsResponse, found?: ListedSeries }} props */
 function AlarmForm({ alarm, first, listed, found }) {
