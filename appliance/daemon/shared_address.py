@@ -30,7 +30,7 @@ class UnitSetter:
 
     def __init__(self, config: Config, path: str = SOCKET_PATH) -> None:
         """Prepare the setter, without connecting to the unit yet. `config` has its addresses resolved."""
-        self._obstacle = obstacle_of(config)
+        self._refusal_reason = refusal_reason_of(config)
         self._unit = AddressUnit(path)
 
     def request(self, request: Request, address: str, done: Callable[[Reply], None]) -> None:
@@ -38,8 +38,8 @@ class UnitSetter:
 
         The reply is UNABLE at once if this node's ports would not answer at a shared address.
         """
-        if self._obstacle:
-            done(Reply(Result.UNABLE, self._obstacle))
+        if self._refusal_reason:
+            done(Reply(Result.UNABLE, self._refusal_reason))
             return
         self._unit.request(
             f"{request.value} {address}",
@@ -50,7 +50,7 @@ class UnitSetter:
         self._unit.close()
 
 
-def obstacle_of(config: Config) -> str:
+def refusal_reason_of(config: Config) -> str:
     """Return why a port of this node would not answer at a shared address, or an empty text."""
     if not config.is_reachable:
         return "it listens on loopback only; `sudo raftberry invite` opens it to the network"

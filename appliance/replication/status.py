@@ -68,7 +68,8 @@ class CatchUpStatus(Struct, frozen=True):
     percent: int | None = None
     seconds_left: int | None = None
     obstacle: str = ""
-    """An Obstacle, or empty. It is a text, so that the status of a later version with a further one can be read."""
+    """The reason why the member gets no snapshot, under the API's name for it: an Obstacle, or empty. It is a text, so
+    that the status of a later version with a further one can be read."""
 
 
 class MemberState(Struct, frozen=True):

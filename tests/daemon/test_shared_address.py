@@ -12,7 +12,7 @@ import pytest
 
 from appliance.config.load import Config, load
 from appliance.daemon.port_security import Trust
-from appliance.daemon.shared_address import UnitSetter, obstacle_of
+from appliance.daemon.shared_address import UnitSetter, refusal_reason_of
 from appliance.host import address_unit
 from appliance.model import ClusterId, Member, MemberId
 from appliance.mqtt.broker.server.certificate import OWN_KEYS, BrokerCertificate
@@ -30,7 +30,7 @@ def opened(**flags: str) -> Config:
 
 
 @pytest.mark.parametrize(
-    ("flags", "obstacle"),
+    ("flags", "reason"),
     [
         ({}, ""),
         ({"client__address": "[::]:7440", "peer__address": "192.0.2.1:7441"}, ""),
@@ -42,10 +42,8 @@ def opened(**flags: str) -> Config:
         ({"devices__address": "[::]:8086"}, "it listens at [::]:8086 only; set devices.address to 0.0.0.0:8086"),
     ],
 )  # fmt: skip
-def test_a_node_holds_the_address_only_if_its_ports_answer_there(
-    flags: dict[str, str], obstacle: str
-) -> None:
-    assert obstacle_of(opened(**flags)) == obstacle
+def test_a_node_holds_the_address_only_if_its_ports_answer_there(flags: dict[str, str], reason: str) -> None:
+    assert refusal_reason_of(opened(**flags)) == reason
 
 
 async def reply_to(setter: UnitSetter, listener: socket.socket, sent: list[bytes] | None) -> Reply:

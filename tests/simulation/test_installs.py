@@ -196,7 +196,8 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         core = process_of(f).core
         s.expect(attempts[0] == 1 and f.start_count == starts, "stays_up")
         assert (
-            "could not be written: store install: No space left on device" in core.snapshots.receiver.obstacle
+            "could not be written: store install: No space left on device"
+            in core.snapshots.receiver.failure_reason
         )
         call = s.put(a)
         s.wait(200)
@@ -204,7 +205,7 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom() 
         is_full[0] = False
         s.wait(receiver.RETRY_NS // MILLISECOND_NS)
         s.until(lambda: core.events.counts["installed"] > 0, "installed", within_ms=60_000)
-        assert core.snapshots.receiver.obstacle == ""
+        assert core.snapshots.receiver.failure_reason == ""
         s.finish()
 
 

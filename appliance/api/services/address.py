@@ -130,6 +130,6 @@ class AddressService(Service):
             epoch=settings.epoch,
             obstacles=[
                 address_pb2.AddressObstacle(node=name, reason=reason)
-                for name, reason in sorted(serving.obstacles().items())
+                for name, reason in sorted(serving.refusal_reasons().items())
             ],
         )

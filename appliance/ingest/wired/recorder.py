@@ -178,7 +178,7 @@ class WiredRecorder:
         names = NamedRows()
         for path in await asyncio.to_thread(carried.files_in, data):
             count = 0
-            obstacle = ""
+            reason = ""
             try:
                 with await asyncio.to_thread(path.open, "rb") as file:
                     records = carried.records(file)
@@ -189,14 +189,14 @@ class WiredRecorder:
                         losses = await names.store(node, rows)
                         count += len(rows) - losses.refused_count
                         if refusal := losses.examples.get(REFUSED):
-                            obstacle = f"{refusal}; {path} keeps all, and each start of this node tries again"
-                if not obstacle:
+                            reason = f"{refusal}; {path} keeps all, and each start of this node tries again"
+                if not reason:
                     await asyncio.to_thread(remove, path)
             except (OSError, CorruptData, StorageFailed) as error:
-                obstacle = f"{path}: {error}; delete that file and restart this node"
-            if obstacle:
+                reason = f"{path}: {error}; delete that file and restart this node"
+            if reason:
                 self._carry_problem = (
-                    f"only {count} wired readings from before the join were stored: {obstacle}"
+                    f"only {count} wired readings from before the join were stored: {reason}"
                 )
                 log.error("%s", self._carry_problem)
             else:

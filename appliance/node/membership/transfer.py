@@ -31,7 +31,7 @@ async def transfer_leadership(
         return target, core.engine.term
     if not is_leaving:
         core.membership.leadership_transfer.check_target(target)
-    obstacle = "its deadline had passed"
+    reason = "its deadline had passed"
     has_asked = False
     try:
         while core.clock.monotonic_ns() < deadline_ns:
@@ -39,8 +39,8 @@ async def transfer_leadership(
                 return core.leader_name(), core.engine.term
             if is_leaving and not core.engine.connected:
                 raise NoLeader("every other node is gone")
-            obstacle = _ask(core, target)
-            has_asked = has_asked or not obstacle
+            reason = _ask(core, target)
+            has_asked = has_asked or not reason
             await asyncio.sleep(POLL_S)
     finally:
         core.membership.leadership_transfer.end()
@@ -49,7 +49,7 @@ async def transfer_leadership(
             "leadership was not taken over in time, but it was asked for, and may still move; `raftberry status` "
             "shows who leads"
         )
-    raise NoLeader(f"leadership was not taken over in time: {obstacle}; the old leader goes on where it can")
+    raise NoLeader(f"leadership was not taken over in time: {reason}; the old leader goes on where it can")
 
 
 def _ask(core: NodeCore, target: str) -> str:

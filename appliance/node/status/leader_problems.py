@@ -37,10 +37,10 @@ def slow_leader_problem(core: NodeCore) -> str:
             else:
                 advice = "stop other programs on its machine, and check its memory"
     if core.membership.leadership_transfer.has_transferred_often():
-        obstacle = "it has handed over too often in this hour"
+        reason = "it has handed over too often in this hour"
     else:
-        obstacle = "no quicker node can take over"
-    return f"the leader {core.me.name} is slow, and {obstacle}: {fact}; {advice}"
+        reason = "no quicker node can take over"
+    return f"the leader {core.me.name} is slow, and {reason}: {fact}; {advice}"
 
 
 def slow_disk_problem(core: NodeCore) -> str:

@@ -35,12 +35,12 @@ def snapshot_room_problem(space: SpaceState) -> str:
     )
 
 
-def snapshot_failed_problem(obstacle: str, data: str) -> str:
+def snapshot_failed_problem(reason: str, data: str) -> str:
     """Add the ways out to the text of a snapshot that could not be written. data: the node's data directory."""
-    if not obstacle:
+    if not reason:
         return ""
     marker = Path(data) / QUARANTINE_FILE
     return (
-        f"{obstacle}. Remove other files, or give up this node's copy if the other nodes are well: after "
+        f"{reason}. Remove other files, or give up this node's copy if the other nodes are well: after "
         f"`echo no room | {shell_command('sudo tee', marker)}` and a restart, they rebuild it"
     )

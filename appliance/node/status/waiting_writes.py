@@ -13,7 +13,7 @@ LONG_WAIT_NS: Final = 10 * SECOND_NS
 
 
 def waiting_problem(core: NodeCore) -> str:
-    """Return the problem's text, or an empty one. It outlasts callers that give up, as long as their obstacle does."""
+    """Return the problem's text, or an empty one. It outlasts callers that give up, as long as its cause does."""
     stalled_ns = core.disk.backpressure.stalled_ns()
     waited_ns = max(core.writes.delayed_ns(), core.engine.uncommitted_ns(), stalled_ns)
     if waited_ns < LONG_WAIT_NS:

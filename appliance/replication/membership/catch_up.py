@@ -273,7 +273,7 @@ class CatchUp:
                 engine.is_connected(member) and self.has_caught_up(member) for member in judged
             )
         elif progress := self._progress.get(me):
-            has_failed = node.snapshots.receiver.obstacle and not node.snapshots.receiver.is_receiving
+            has_failed = node.snapshots.receiver.failure_reason and not node.snapshots.receiver.is_receiving
             self._own_report = self._own_report._replace(
                 obstacle=progress.status(now_ns, Obstacle.WRITE_FAILED if has_failed else "").obstacle,
                 free_bytes=self._free_bytes() if node.snapshots.receiver.is_receiving else None,

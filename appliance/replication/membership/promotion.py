@@ -37,7 +37,7 @@ class Promotion:
                 return member.member_id
         return None
 
-    def obstacle(self, member_id: MemberId) -> str | None:
+    def refusal_reason(self, member_id: MemberId) -> str | None:
         """Return why a learner can't be promoted yet, or None if it is connected and has caught up."""
         if member_id in self._caught_up and self._engine.is_connected(member_id):
             return None

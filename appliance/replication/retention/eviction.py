@@ -93,19 +93,19 @@ class Eviction:
         node = self._node
         if survey is not self._survey:
             return
-        # Its event also makes the housekeeping evaluate the space, and so a new obstacle.
+        # Its event also makes the housekeeping evaluate the space, and so a new refusal reason.
         self._end_round()
         if not 0 < asked_bytes <= self._monitor.bytes_to_drop:
             return  # space has returned meanwhile
         if not oldest.drops:
-            self._work.obstacle = (
+            self._work.refusal_reason = (
                 "no reading may be dropped before it is rolled up"
                 if oldest.waits_for_roll_up
                 else f"dropping readings cannot make room enough, keys have {node.state.key_bytes} bytes: delete some"
             )
             self.paused_until_ns = node.clock.monotonic_ns() + self._retry_delay_ns.take()
             return
-        self._work.obstacle = ""
+        self._work.refusal_reason = ""
         self._retry_delay_ns.reset()
         node.events.record(
             "dropped_oldest", node.engine.term, node.log.last_index, before_unix_nano=oldest.before

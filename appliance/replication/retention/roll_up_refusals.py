@@ -38,12 +38,12 @@ class RollUpRefusals:
         self._confirmed: dict[RollUpName, _Refusal] = {}
         """The refusals that the running search has met."""
 
-    def foresee(self, name: RollUpName, obstacle: str) -> None:
-        """Record the reason why a roll-up would be refused now. An empty `obstacle` clears it, unless it is backing
+    def foresee(self, name: RollUpName, reason: str) -> None:
+        """Record the reason why a roll-up would be refused now. An empty `reason` clears it, unless it is backing
         off.
         """
-        if obstacle:
-            self._refusals[name] = _Refusal(obstacle, 0)
+        if reason:
+            self._refusals[name] = _Refusal(reason, 0)
         elif not self._is_backing_off(name):
             self._refusals.pop(name, None)
             return

@@ -73,7 +73,7 @@ class Lease:
         self._clone_ask_every_ns = REMIND_EVERY_NS // 2 + nonce % (REMIND_EVERY_NS // 2)
         """Random, so that of two clones one notices the other first, and only that one yields."""
 
-        self.obstacle = ""
+        self.refusal_reason = ""
         """The reason why this machine cannot hold the address, or an empty text."""
 
         self.rival = ""
@@ -125,7 +125,7 @@ class Lease:
         An orphaned address may be another cluster's, so an ARP probe must also have found it free.
         """
         is_ours = not view.is_orphaned or self.is_wanted or self._free_ns is not None
-        return self._is_checked and not self.obstacle and not view.is_leaving and is_ours
+        return self._is_checked and not self.refusal_reason and not view.is_leaving and is_ours
 
     def rival_for_ns(self, now_ns: int) -> int:
         """Return for how long another machine has answered ARP for the address. 0 if none does."""
@@ -170,13 +170,13 @@ class Lease:
         self._is_checked = True
         self._check_ns = now_ns + CHECK_EVERY_NS
         if reply.result in (Result.UNABLE, Result.FAILED):
-            self.obstacle = reply.text
+            self.refusal_reason = reply.text
             self._epoch = None
             self._free_ns = None
             delay_ns = self._retry_ns.take() if reply.result is Result.FAILED else SECOND_NS
             self._check_ns = now_ns + delay_ns
             return
-        self.obstacle = ""
+        self.refusal_reason = ""
         if request is Request.ASK:
             self._asked_ns = began_ns
             self._on_arp_result(now_ns, reply.text if reply.result is Result.TAKEN else "")
@@ -278,6 +278,10 @@ class Lease:
         if self._renewed_ns is not None:
             return Request.RELEASE
         is_due = view.is_orphaned if view.has_majority else now_ns >= self._slot_ns(view)
-        if is_due and not (self.obstacle or view.is_leaving) and now_ns - self._asked_ns >= ASK_EVERY_NS:
+        if (
+            is_due
+            and not (self.refusal_reason or view.is_leaving)
+            and now_ns - self._asked_ns >= ASK_EVERY_NS
+        ):
             return Request.ASK
         return Request.CHECK if now_ns >= self._check_ns else None

@@ -35,7 +35,7 @@ class LeaseReport(Struct, frozen=True, kw_only=True):
     """The epoch in which the node holds the address, or None. A fallback has the last epoch that it knew."""
 
     obstacle: str = ""
-    """The reason why the node cannot hold the address, or an empty text."""
+    """The reason why the node cannot hold the address, or an empty text. It has the name of the sent field."""
 
     can_serve: bool = False
     """Whether the leader may name this node where no address is in use."""

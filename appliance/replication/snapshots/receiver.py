@@ -100,7 +100,7 @@ class SnapshotReceiver:
         )
 
     @property
-    def obstacle(self) -> str:
+    def failure_reason(self) -> str:
         """The status text if a snapshot could not be written lately, so that this node cannot catch up. Else empty."""
         if not self._failure or self._clock.monotonic_ns() - self._failed_ns > 2 * RETRY_NS:
             return ""

@@ -18,7 +18,7 @@ class RetentionWork(Struct):
     is_applying_policy: bool = False
     """True while this node leads, and hurries to free space."""
 
-    obstacle: str = ""
+    refusal_reason: str = ""
     """The reason why `drop_oldest` finds no readings to drop."""
 
     def is_dropping(self, applied_index: int) -> bool:

@@ -99,7 +99,7 @@ def evaluate_space(measured: SpaceMeasurements) -> SpaceState:
     # A store that keeps its size hovers around the limit. This begins a little earlier, so that it does not flap.
     is_near_quota = store_bytes + log.slack_bytes >= quota.drop_limit_bytes
     is_above_disk_limit = disk.store_bytes_max is not None and store_bytes > disk.store_bytes_max
-    will_drop = own_excess_bytes > 0 and not measured.obstacle
+    will_drop = own_excess_bytes > 0 and not measured.refusal_reason
     is_freeing = measured.holds_deleted_readings or log.checkpoint_allows_trim or will_drop
     return SpaceState(
         measured=measured,

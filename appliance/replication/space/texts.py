@@ -71,7 +71,7 @@ def _remedy_for_quota(space: SpaceState) -> str:
     if space.log.checkpoint_allows_trim:
         what = "a checkpoint is making room in the log, retry later"
     elif measured.drops_oldest:
-        what = measured.obstacle or _DROPPING
+        what = measured.refusal_reason or _DROPPING
     else:
         what = "delete series, or set storage.when_full = drop_oldest"
     return f"{_way_to_larger_quota(space)} or shorten retention; {what}"
@@ -82,7 +82,11 @@ def _remedy_for_disk(space: SpaceState) -> str:
     if disk.waits_for_reader:
         return "and a backup or a snapshot holds the space of deleted readings, retry later"
     if space.excess_bytes:
-        return f"remove other files; {measured.obstacle}" if measured.obstacle else f"and {_DROPPING}"
+        return (
+            f"remove other files; {measured.refusal_reason}"
+            if measured.refusal_reason
+            else f"and {_DROPPING}"
+        )
     what = "remove other files"
     if disk.can_delete_help:
         if measured.holds_deleted_readings:

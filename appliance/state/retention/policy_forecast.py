@@ -192,7 +192,7 @@ class PolicyForecast:
         if series.is_text:
             return
         for roll_up in policy.roll_ups:
-            missing, obstacle = self._retention.roll_up_needs(series, roll_up.width, policy.statistics)
+            missing, reason = self._retention.roll_up_needs(series, roll_up.width, policy.statistics)
             lacks_deviations = missing and self._retention.lacks_deviations(
                 series, roll_up.width, policy.statistics
             )
@@ -201,10 +201,10 @@ class PolicyForecast:
                 self.free_series_count += 1
             if not is_concerned:
                 self.free_series_count = max(self.free_series_count - missing, 0)
-            elif obstacle:
+            elif reason:
                 self.refused_count += 1
                 self.first_refusal = (
-                    self.first_refusal or f"{series.name} to {format_width(roll_up.width)}: {obstacle}"
+                    self.first_refusal or f"{series.name} to {format_width(roll_up.width)}: {reason}"
                 )
             else:
                 self.new_series_count += missing

@@ -82,7 +82,7 @@ class SessionAnswer(Struct):
     """The words that begin a command for this node, at its machine's shell."""
 
     obstacle: str = ""
-    """The reason why this node can neither accept the browser's login nor make a new one."""
+    """The reason why this node can neither accept the browser's login nor make a new one. Its name is a JSON key."""
 
 
 async def get_session(request: Request) -> JsonResponse[SessionAnswer]:
@@ -95,7 +95,7 @@ async def get_session(request: Request) -> JsonResponse[SessionAnswer]:
     if login is None:
         name = sessions.reader(request) if sessions.is_required else None
         answer = SessionAnswer(sessions.is_required, name, "token" if name else None, login_id=None)
-        answer.obstacle = "" if name else _obstacle(request, sessions)
+        answer.obstacle = "" if name else _refusal_reason(request, sessions)
         return JsonResponse(answer, headers=NO_STORE)
     answer = SessionAnswer(
         sessions.is_required, login.name, "owner" if sessions.is_owner(request) else "read-only", login.id
@@ -106,7 +106,7 @@ async def get_session(request: Request) -> JsonResponse[SessionAnswer]:
     return response
 
 
-def _obstacle(request: Request, sessions: Sessions) -> str:
+def _refusal_reason(request: Request, sessions: Sessions) -> str:
     """Return why this node cannot log the browser in, or an empty string if it has a majority.
 
     The text reveals no more to a stranger than /readyz does.

@@ -3,7 +3,7 @@
 /** @import { Routes } from "#api" */
 
 const RENEW_EVERY_MS = 6 * 3600 * 1000;
-const OBSTACLE_EVERY_MS = 5000;
+const REFUSED_RETRY_EVERY_MS = 5000;
 const PAGE_KEY_PLACE = "page-key";
 
 /**
@@ -57,5 +57,5 @@ export async function refreshSession() {
 
 // A display on the wall never loads the page again. Asking renews its cookie.
 setInterval(() => session.login_id && refreshSession(), RENEW_EVERY_MS);
-// The login may count again when the obstacle is gone.
-setInterval(() => session.obstacle && isLocked() && refreshSession(), OBSTACLE_EVERY_MS);
+// The login may count again when the node no longer refuses it.
+setInterval(() => session.obstacle && isLocked() && refreshSession(), REFUSED_RETRY_EVERY_MS);

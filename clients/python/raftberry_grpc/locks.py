@@ -71,7 +71,7 @@ def _now_s() -> float:
     return base.steady_ns() / 1e9
 
 
-def _obstacle_of(other: Any) -> str:
+def _reason_to_wait(other: Any) -> str:
     """Return why a key that exists keeps a waiter out."""
     if holder := lock_holder(other.value):
         return f"{holder} holds it"
@@ -203,11 +203,11 @@ class Lock:
             ).start()
             # To try first shows a token without the right now, and not on the day that the holder fails.
             if other := self._take():
-                self._check_time(_obstacle_of(other))
+                self._check_time(_reason_to_wait(other))
                 if holder := lock_holder(other.value):
                     on_wait(holder)
                 else:
-                    log.warning("the lock %s waits: %s", self.key, _obstacle_of(other))
+                    log.warning("the lock %s waits: %s", self.key, _reason_to_wait(other))
                 self._wait(other)
         except BaseException as error:
             if isinstance(error, errors.LockTimeout):
@@ -312,7 +312,7 @@ class Lock:
                     return
         finally:
             is_over.set()
-        self._check_time(_obstacle_of(other))
+        self._check_time(_reason_to_wait(other))
         raise NotServed(f"the wait for the lock {self.key} has ended, because its client was closed")
 
     def _take(self) -> Any:
@@ -353,12 +353,12 @@ class Lock:
         """Whether a signal has come during the wait. A wait that the clean-up begins goes on."""
         return base.hooks.is_signalled and not self._was_signalled
 
-    def _check_time(self, obstacle: str) -> None:
+    def _check_time(self, reason: str) -> None:
         if self._is_stopped:
             # As in the main thread. It ends any other one without a traceback.
             raise SystemExit
         if time.monotonic() >= self._give_up_s:
-            raise errors.LockTimeout(f"the lock {self.key} was not taken in time: {obstacle}")
+            raise errors.LockTimeout(f"the lock {self.key} was not taken in time: {reason}")
 
     def _patiently(self, call: Callable[[], Result]) -> Result:
         """Repeat a call until the cluster answers it."""

@@ -70,7 +70,7 @@ def test_the_pause_after_a_round_without_drops_doubles_up_to_ten_minutes_and_a_d
             leader.node.clock.now_ns += pause_s * SECOND - 1
             assert not leader.eviction.is_due()
             leader.node.clock.now_ns += 1
-        assert leader.work.obstacle == "no reading may be dropped before it is rolled up"
+        assert leader.work.refusal_reason == "no reading may be dropped before it is rolled up"
         leader.choose.return_value = DROPS
         leader.run_round()
-        assert leader.work.obstacle == ""
+        assert leader.work.refusal_reason == ""

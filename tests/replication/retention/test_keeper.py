@@ -607,7 +607,7 @@ def test_a_refused_roll_up_pauses_however_many_windows_wait(
         times = minutes(made, 100)
         submit(made, leader, write(times, [1.0] * 100, "a"), write(times, [1.0] * 100, "b"))
         limit_series(leader, 7)
-        monkeypatch.setattr(Retention, "roll_up_obstacle", lambda *_: "")
+        monkeypatch.setattr(Retention, "roll_up_refusal_reason", lambda *_: "")
         submit(made, leader, TO_MINUTES)
         made.run_for(20_000)
         assert len(times_of(leader, "t@1m.mean", "a")) == 100

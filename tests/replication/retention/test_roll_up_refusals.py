@@ -10,10 +10,10 @@ def test_a_refusal_stays_while_searches_meet_it_and_one_of_the_log_rests_for_an_
     clock = FakeClock()
     refusals = RollUpRefusals(clock)
 
-    def search(obstacles):
+    def search(reasons):
         refusals.begin_search()
-        for name, obstacle in obstacles.items():
-            refusals.foresee(name, obstacle)
+        for name, reason in reasons.items():
+            refusals.foresee(name, reason)
         refusals.end_search()
         return refusals.problem().partition(";")[0]
 

@@ -382,7 +382,7 @@ def test_a_node_without_the_unit_says_so_and_is_never_named() -> None:
     first, _, last = world.with_address().machines
     assert holder_of(world) is last
     assert first.keeper.problem() == f"address: this node cannot hold {ADDRESS}: no unit"
-    assert last.keeper.obstacles() == {"pi-1": "no unit", "pi-2": "no unit"}
+    assert last.keeper.refusal_reasons() == {"pi-1": "no unit", "pi-2": "no unit"}
     last.cut_power()
     world.run(10)
     assert world.holders() == []
@@ -486,7 +486,7 @@ def test_a_restored_cluster_does_not_take_an_address_that_is_in_use() -> None:
     assert world.holders() == []
     keeper = others_of(world, former)[0].keeper
     assert "another machine (02:00:00:00:00:01)" in keeper.problem()
-    assert list(keeper.obstacles().values()) == ["another machine (02:00:00:00:00:01) answers for it"]
+    assert list(keeper.refusal_reasons().values()) == ["another machine (02:00:00:00:00:01) answers for it"]
     world.has_stranger = False
     world.run(2)
     assert holder_of(world).keeper.problem() == ""

@@ -80,7 +80,7 @@ def space_with(**state):
         ("is_drop_urgent", {"store": 101, "free": 400}, True),
         ("may_free_soon", {"store": 2_060}, False),
         ("may_free_soon", {"store": 2_061}, True),
-        ("may_free_soon", {"store": 2_061, "obstacle": "keys"}, False),
+        ("may_free_soon", {"store": 2_061, "refusal_reason": "keys"}, False),
         ("may_free_soon", TRIMMABLE, True),
         ("may_free_soon", {"holds_deleted_readings": True}, True),
         ("may_free_soon", {"holds_deleted_readings": True, "free": 399}, False),
@@ -123,11 +123,15 @@ def test_a_space_answers_by_its_sizes(question, state, answer):
         (low_disk_problem, {"store": 90, "free": 1_599}, "leave only 0 MiB of the disk free"),
         (refusal_text, {"store": 3_199}, "store is 99% full (3199 bytes, limit 85%)"),
         (refusal_text, {"store": 3_000}, "retention; the oldest readings are being dropped"),
-        (refusal_text, {"store": 3_000, "obstacle": "keys"}, "retention; keys"),
+        (refusal_text, {"store": 3_000, "refusal_reason": "keys"}, "retention; keys"),
         (refusal_text, TRIMMABLE | {"store": 3_000}, "retention; a checkpoint is making room"),
         (refusal_text, {"store": 3_000, "options": REFUSING}, "retention; delete series"),
         (refusal_text, {"store": 1_000, "free": 500}, "of it, and the oldest readings are being dropped"),
-        (refusal_text, {"store": 1_000, "free": 500, "obstacle": "keys"}, "of it, remove other files; keys"),
+        (
+            refusal_text,
+            {"store": 1_000, "free": 500, "refusal_reason": "keys"},
+            "of it, remove other files; keys",
+        ),
     ],
 )
 def test_a_full_store_says_what_happens_next(question, state, words):

@@ -111,7 +111,7 @@ def test_standard_deviations_do_not_use_up_the_limit():
     node = Cluster(StateOptions(series_max=1))
     roll_up(node, "pool")
     series = node.state.find_series("pool", "t")
-    assert not node.state.retention.roll_up_obstacle(series, HOUR_NS, (*WINDOW, "count", "stddev"))
+    assert not node.state.retention.roll_up_refusal_reason(series, HOUR_NS, (*WINDOW, "count", "stddev"))
     assert node.result(write([0], [1.0], "pool", "t@1h-Stddev.mean")).error is None
 
 

@@ -80,7 +80,7 @@ def test_a_delete_names_the_policies_that_take_over():
 
 
 @pytest.mark.parametrize(
-    ("metric", "missing", "obstacle"),
+    ("metric", "missing", "reason"),
     [
         ("x" * 191, 4, ""),
         ("x" * 192, 0, "would have 201 bytes"),
@@ -88,14 +88,14 @@ def test_a_delete_names_the_policies_that_take_over():
         ("n", 0, "holds floats of an earlier"),
     ],
 )
-def test_a_roll_up_needs_four_names_that_fit_and_hold_no_other_type(metric, missing, obstacle):
+def test_a_roll_up_needs_four_names_that_fit_and_hold_no_other_type(metric, missing, reason):
     node = Cluster()
     node.commit(write([1], [1], "s", metric, value_type=ValueType.INTEGER))
     node.commit(
         write([0], [1], "s", "m@1d.max", value_type=ValueType.INTEGER), write([0], [1.0], "s", "n@1d.max")
     )
     count, said = node.state.retention.roll_up_needs(node.state.find_series("s", metric), DAY)
-    assert (count, obstacle in said, bool(said)) == (missing, True, bool(obstacle))
+    assert (count, reason in said, bool(said)) == (missing, True, bool(reason))
     found = forecast_of(node, [Policy("s", metric, 0, (RollUp(DAY, 0),))])
     assert (found.refused_count, found.first_refusal) == (bool(said), said and f"s/{metric} to 1d: {said}")
 

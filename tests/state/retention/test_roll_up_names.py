@@ -29,7 +29,7 @@ def test_means_by_time_leave_the_last_series_to_plain_roll_ups(count, has_spare,
     node.commit(write([1], [1.0]), *(write([1], [1.0], "s", f"x{n}@1m.min") for n in range(count)))
     retention = node.state.retention
     assert retention.has_spare_roll_ups == has_spare
-    assert bool(retention.roll_up_obstacle(node.state.find_series("s", "m"), MINUTE)) == is_hindered
+    assert bool(retention.roll_up_refusal_reason(node.state.find_series("s", "m"), MINUTE)) == is_hindered
 
 
 def test_roll_ups_are_kept_in_the_order_of_their_widths():

@@ -90,8 +90,8 @@ class Troubles:
             dropped = counted(dropped_count, "reading was", "readings were")
             text = f"broker: {dropped} lost, because too many waited for a majority or for space"
             self._shown["dropped"] = Problem("broker_readings_lost", text), now_s + SHOWN_S
-        obstacle = committer.problem if committer.epoch else "there is no majority"
-        reason = "" if committer.is_idle else obstacle
+        cause = committer.problem if committer.epoch else "there is no majority"
+        reason = "" if committer.is_idle else cause
         if committer.acknowledges_alone and not committer.is_full:
             reason = ""
             text = (

@@ -74,7 +74,7 @@ function add(prefix) {
 }
 
 /** Return why a form would spoil a value, or "". @param {string} base64 */
-function obstacleOf(base64) {
+function refusalReasonOf(base64) {
   const text = textOf(base64);
   if (text === null) return "Its value is binary, and a form would spoil it.";
   if (text.includes("\r")) return "Its value has carriage returns, which a form would remove.";
@@ -86,8 +86,8 @@ async function change(listed) {
   const { key } = listed;
   const entry = listed.omitted_value_bytes ? (await call("KeyValueService/Get", { key })).key_value : listed;
   if (!entry) return true;
-  const obstacle = obstacleOf(entry.value);
-  if (obstacle) return showOnce(`Change ${key}`, html`<p>${obstacle} ${BY_COMMAND}</p>`);
+  const reason = refusalReasonOf(entry.value);
+  if (reason) return showOnce(`Change ${key}`, html`<p>${reason} ${BY_COMMAND}</p>`);
   const kept = { key, if_mod_revision: entry.mod_revision, ttl_seconds: entry.ttl_seconds };
   const save = (/** @type {{ value: string }} */ { value }) =>
     conditionally(call("KeyValueService/Put", { ...kept, value: encoded(value) }), changedMeanwhile());
