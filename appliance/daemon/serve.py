@@ -57,7 +57,7 @@ from appliance.daemon.standby_notes import notify_last_loss
 from appliance.daemon.standing_by import (
     stand_by,
     stand_by_during,
-    stand_by_in_doubt,
+    stand_by_in_quarantine,
     standby_status,
     wait_in_other_board,
 )
@@ -158,7 +158,7 @@ async def _run_phases(lifecycle: Lifecycle, failpoints: Failpoints | None) -> No
                 if not lifecycle.adopt_card():
                     await _serve_moved_card(lifecycle, error)
             except InDoubt as error:
-                await stand_by_in_doubt(lifecycle, str(error))
+                await stand_by_in_quarantine(lifecycle, str(error))
 
 
 async def _finish_pending_join(lifecycle: Lifecycle) -> bool:

@@ -186,7 +186,7 @@ async def stand_by_during(
     return None
 
 
-async def stand_by_in_doubt(lifecycle: Lifecycle, doubt: str) -> None:
+async def stand_by_in_quarantine(lifecycle: Lifecycle, doubt: str) -> None:
     """Stand by as quarantined because the data directory cannot be opened, and notify the alarm targets.
 
     No rebuild is requested: the directory may be another node's, or what remains of an only copy.

@@ -6,7 +6,7 @@
     CURRENT    names the store in use
     store.N/   LMDB environment of the store
     spool      present while messages wait for a majority (spool_file.py)
-    QUARANTINED  present once peers or damage have put this node in doubt; holds the reason
+    QUARANTINED  present once peers or damage have put this node in quarantine; holds the reason
     DIVERGED   present once this node was found to hold committed entries that its cluster lacks; holds the reason
     REMOVED    present once this node was removed from its cluster, or the cluster was superseded; holds the reason
     CREATING   present until the first start is finished; what an unfinished one left is deleted, unless the file
@@ -98,7 +98,7 @@ DEFAULT_OPTIONS: Final = StorageOptions()
 class DataDirectory:
     """An open, locked data directory. Journal and store are opened when first asked for.
 
-    Damage (CorruptData) therefore shows there, and the identity stays readable: a node in doubt can
+    Damage (CorruptData) therefore shows there, and the identity stays readable: a quarantined node can
     still identify itself.
     """
 

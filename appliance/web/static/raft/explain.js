@@ -205,14 +205,14 @@ const KINDS = {
     (e) => `${e.node} is in doubt about its own data and stands aside.`,
     "Quarantine",
     "Something it had promised is missing, or a checksum is wrong. It neither votes nor answers: a node in doubt could break what the others promised.",
-    "Raftberry’s appliance/replication/DESIGN.md, Nodes in doubt",
+    "Raftberry’s appliance/replication/DESIGN.md, Nodes in quarantine",
   ],
   diverged: [
     true,
     (e) => `${e.node} holds committed entries that the leader lacks, and stands aside.`,
     "Diverged",
     "Raft trusts every disk. One that forgets what it had confirmed can help elect a leader without those entries. This node keeps them for the owner.",
-    "Raftberry’s appliance/replication/DESIGN.md, Nodes in doubt",
+    "Raftberry’s appliance/replication/DESIGN.md, Nodes in quarantine",
   ],
   removed: [
     true,
