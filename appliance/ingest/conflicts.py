@@ -35,7 +35,7 @@ from appliance.node.together import SERIES_AT_ONCE, all_of, for_each
 from appliance.node.yielding import yielding
 from appliance.state import StateMachine
 from appliance.state.settings.handovers import open_handovers
-from appliance.state.settings.writers import Obstacle, mover_name
+from appliance.state.settings.writers import RefusalReason, mover_name
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.batch import KIND_BITS, Batch
 from appliance.tsdb.encoding.chunks import Span
@@ -149,7 +149,7 @@ class _Conflict(Struct, frozen=True):
     names: Series
     is_text: bool
     field_type: int
-    obstacle: Obstacle
+    reason: RefusalReason
     handovers: Sequence[Handover]
     takeover: Handover | None
     """The handover by which the writer has become the holder, if it is that."""
@@ -217,13 +217,13 @@ class Conflicts:
         state = self._node.state
         if (series := state.series_by_ref(ref)) is None:
             return at[:0]
-        obstacle = state.obstacle_for(series, self._writer.name, batch.times[at].min().item())
-        if obstacle is None or obstacle in (Obstacle.HAS_TWIN, Obstacle.FOREIGN):
+        reason = state.refusal_reason_for(series, self._writer.name, batch.times[at].min().item())
+        if reason is None or reason in (RefusalReason.HAS_TWIN, RefusalReason.FOREIGN):
             return at[:0]
-        if obstacle is Obstacle.MOVING:
+        if reason is RefusalReason.MOVING:
             await self._finish_move(ref)
             return at[:0]
-        conflict = self._conflict_of(series, obstacle)
+        conflict = self._conflict_of(series, reason)
         overlapping = at[batch.times[at] <= conflict.others_until]
         stored_count = None
         if len(overlapping):
@@ -242,7 +242,7 @@ class Conflicts:
         await self._separate_writers(conflict)
         return at[:0]
 
-    def _conflict_of(self, series: StoredSeries, obstacle: Obstacle) -> _Conflict:
+    def _conflict_of(self, series: StoredSeries, reason: RefusalReason) -> _Conflict:
         writers, writer, ref = self._node.state.settings.writers, self._writer.name, series.series_ref
         handovers = writers.handovers_of(ref).handovers
         takeover = handovers[-1] if writers.is_holder(writer, ref) else None
@@ -251,7 +251,7 @@ class Conflicts:
             names=series.names,
             is_text=series.is_text,
             field_type=STRING if series.is_text else FLOAT if series.value_type is FLOAT_TYPE else INTEGER,
-            obstacle=obstacle,
+            reason=reason,
             handovers=handovers,
             takeover=takeover,
             is_settled=takeover is not None and not open_handovers(handovers, series),
@@ -271,7 +271,7 @@ class Conflicts:
 
     async def _record_repeat(self, conflict: _Conflict, times: Column) -> bool:
         """Queue the record that stored readings are the writer's too, if one span holds just them. Return whether."""
-        if conflict.obstacle is not Obstacle.OVERLAPS:
+        if conflict.reason is not RefusalReason.OVERLAPS:
             return False
         takeover = conflict.takeover
         before = takeover.repeated if takeover and takeover.HasField("repeated") else None
@@ -285,7 +285,7 @@ class Conflicts:
     async def _separate_writers(self, conflict: _Conflict) -> None:
         """Send one of two sources to its twin: this writer, or the one that took over if this one has returned."""
         writer = self._writer.name
-        leaver = conflict.handovers[-1].writer if conflict.obstacle is Obstacle.RETURNS else writer
+        leaver = conflict.handovers[-1].writer if conflict.reason is RefusalReason.RETURNS else writer
         if leaver == writer and not (conflict.takeover or conflict.share):
             # Nothing in the series is its own, so nothing moves.
             self._writer.new_twins.add(conflict.names)

@@ -60,7 +60,7 @@ _MARK: Final = np.dtype("<u4")
 Column = NDArray[np.int64]
 
 
-class Obstacle(Enum):
+class RefusalReason(Enum):
     """The reason why a writer may not write to a series."""
 
     MOVING = auto()
@@ -169,27 +169,29 @@ class WriterTable:
         """Return the spans of the readings that a writer must go on reading, if it gets a twin."""
         return share_of(self.handovers_of(series.series_ref).handovers, series, mark_of(writer))
 
-    def obstacle(self, table: SeriesTable, series: Series, writer: str, first_time: int) -> Obstacle | None:
+    def refusal_reason(
+        self, table: SeriesTable, series: Series, writer: str, first_time: int
+    ) -> RefusalReason | None:
         """Return why a writer may not write readings from `first_time` on to a series, or None if it may."""
         record = self.handovers_of(series.series_ref)
         if record.leaver:
-            return Obstacle.MOVING
+            return RefusalReason.MOVING
         opened = open_handovers(record.handovers, series)
         if self.is_holder(writer, series.series_ref):
             guarding = record.handovers if self.guards_settled and not is_site(writer) else opened
             is_among_others = guarding and first_time <= record.handovers[-1].since_unix_nano
-            return Obstacle.OVERLAPS if is_among_others else None
+            return RefusalReason.OVERLAPS if is_among_others else None
         if has_twin(table, *series.names, writer):
-            return Obstacle.HAS_TWIN
+            return RefusalReason.HAS_TWIN
         if self.is_foreign(writer, series):
-            return Obstacle.FOREIGN
+            return RefusalReason.FOREIGN
         if self.is_free(series) or self._is_same_source(table, series, writer):
             return None
         if any(handover.former == mark_of(writer) for handover in opened):
-            return Obstacle.RETURNS
+            return RefusalReason.RETURNS
         if len(opened) == HANDOVERS_MAX:
-            return Obstacle.CROWDED
-        return Obstacle.OVERLAPS if first_time <= series.last_time else None
+            return RefusalReason.CROWDED
+        return RefusalReason.OVERLAPS if first_time <= series.last_time else None
 
     def check_move(self, series: Series | None, writer: str) -> None:
         """Raise ConditionFailed unless this writer is moving from the series to its twin."""
@@ -208,12 +210,12 @@ class WriterTable:
     def assignments(
         self, table: SeriesTable, writer: str, refs: Column, times: Column
     ) -> list[WriterAssignment]:
-        """Return what a write changes here, for `take`. Raises ConditionFailed if a series has an obstacle."""
+        """Return what a write changes here, for `take`. Raises ConditionFailed if a series refuses the writer."""
         assignments: list[WriterAssignment] = []
         for ref, first_time in self.doubtful(writer, refs, times):
             if (series := series_by_ref(table, ref)) is None:
                 continue
-            if self.obstacle(table, series, writer, first_time):
+            if self.refusal_reason(table, series, writer, first_time):
                 raise ConditionFailed(f"another database writes series {series.name}: nothing was written")
             if self.is_free(series):
                 assignments.append(WriterAssignment(ref))
@@ -263,15 +265,18 @@ class WriterTable:
         if change.step in (ChangeHandovers.END, ChangeHandovers.CANCEL):
             self._end_move(table, series, writer, is_complete=change.step == ChangeHandovers.END)
             return
-        obstacle = self.obstacle(table, series, writer, TIME_MIN)
-        if change.step == ChangeHandovers.REPEAT and obstacle is Obstacle.OVERLAPS:
+        reason = self.refusal_reason(table, series, writer, TIME_MIN)
+        if change.step == ChangeHandovers.REPEAT and reason is RefusalReason.OVERLAPS:
             record = self._handed_to(series, writer)
             handover, sent = record.handovers[-1], change.repeated
             before = handover.repeated if handover.HasField("repeated") else sent
             handover.repeated.first_unix_nano = min(before.first_unix_nano, sent.first_unix_nano)
             handover.repeated.last_unix_nano = max(before.last_unix_nano, sent.last_unix_nano)
             self.take(table, writer, [WriterAssignment(series.series_ref, record)])
-        elif change.step != ChangeHandovers.REPEAT and obstacle in (Obstacle.OVERLAPS, Obstacle.CROWDED):
+        elif change.step != ChangeHandovers.REPEAT and reason in (
+            RefusalReason.OVERLAPS,
+            RefusalReason.CROWDED,
+        ):
             self._begin_move(series, writer, change.step)
         else:
             raise ConditionFailed(f"the writers of series {series.name} have changed: nothing was changed")

@@ -8,7 +8,7 @@ from appliance.model import ValueType
 from appliance.names.twins import device_twin
 from appliance.state.forward.marks import REF, USUAL_MARKS
 from appliance.state.settings.handovers import open_handovers
-from appliance.state.settings.writers import Obstacle
+from appliance.state.settings.writers import RefusalReason
 from appliance.times.nanoseconds import TIME_MIN
 
 TWIN = device_twin("a", "k")
@@ -48,7 +48,7 @@ def _is_guarded_from_successor(state):
         handovers
         and not open_handovers(handovers, series)
         and state.settings.writers.is_holder(handovers[-1].writer, series.series_ref)
-        and state.obstacle_for(series, handovers[-1].writer, TIME_MIN) is Obstacle.OVERLAPS
+        and state.refusal_reason_for(series, handovers[-1].writer, TIME_MIN) is RefusalReason.OVERLAPS
     )
 
 

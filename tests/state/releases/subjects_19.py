@@ -8,7 +8,7 @@ from appliance.names.roll_ups import STDDEV_FIGURE, roll_up_metric
 from appliance.names.twins import twin_of
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.forward.table import id_of_name
-from appliance.state.settings.writers import Obstacle, mover_name
+from appliance.state.settings.writers import RefusalReason, mover_name
 from appliance.state.write_operations import SmallWrite, gather
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.series_keys import key_of
@@ -63,14 +63,14 @@ def writers(node):
         "step": one("REPEAT", "REPEAT", "LEAVE", "LEAVE_WITH_ALL", "LEAVE_WITH_APPENDED"),
         "repeated": {"first_unix_nano": last - one(0, 1, DAY), "last_unix_nano": last},
     }
-    obstacle = series and series.reading_count and state.obstacle_for(series, writer, TIME_MIN)
+    reason = series and series.reading_count and state.refusal_reason_for(series, writer, TIME_MIN)
     origin = encode_origin(Origin("c", (), "m", FieldType.FLOAT))
     imported = {"sensor": "c", "metric": "m", "origin": origin, "last_unix_nano": NOW, "writer": writer}
     return [
         *[written_by(node, writer, readings)] * 20,
         *[written_by(node, writer, [Reading(twin_of(sensor, writer), "m", time, value)])] * 2,
         *[Operation(change_handovers=step, writer=writer)]
-        * (10 if obstacle in (Obstacle.OVERLAPS, Obstacle.CROWDED) else 1),
+        * (10 if reason in (RefusalReason.OVERLAPS, RefusalReason.CROWDED) else 1),
         *(move_steps(node, series, name) if series else []) * 12,
         written_by(node, "", [Reading(one("a", "c", "c"), "m", time, 1.0)]),
         written_by(node, writer, [Reading(one("c", "d"), one("m", "m@1m.max"), NOW - DAY, 1.0)]),
