@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from appliance.alarms.wording import Wordings
 from appliance.names.globs import is_pattern
-from appliance.names.roll_ups import STDDEV_FIGURE, extra_figure_of, rolled_from
+from appliance.names.roll_ups import STDDEV_STATISTIC, extra_statistic_of, rolled_from
 from appliance.state import StateMachine
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.table import AlarmTable
@@ -107,7 +107,7 @@ def unmade_roll_up(state: StateMachine, rule: Rule) -> str:
         is_made = _has_watched_roll_up(state, rule, (rule.sensor, metric))
     if is_made:
         return ""
-    option = ", with --stddev" if extra_figure_of(rule.metric) == STDDEV_FIGURE else ""
+    option = ", with --stddev" if extra_statistic_of(rule.metric) == STDDEV_STATISTIC else ""
     return f"no policy makes that roll-up; add it to the policy of {rule.sensor}/{metric}{option}"
 
 

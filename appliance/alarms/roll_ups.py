@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.offline import offline_signs, offline_sources
 from appliance.devices.quantities import series_kind
-from appliance.names.roll_ups import ALL_FIGURES, ROLL_UP_DELAY_NS, Width, roll_up_metric, width_key
+from appliance.names.roll_ups import ALL_STATISTICS, ROLL_UP_DELAY_NS, Width, roll_up_metric, width_key
 from appliance.replication.own_proposals import OwnProposals
 from appliance.replication.parts import NodeParts
 from appliance.replication.retention.watched_roll_ups import rules_on_roll_ups
@@ -172,7 +172,7 @@ def _capture(state: StateMachine, names: Names, limit_ns: int) -> Iterator[Watch
         return
     kind = None
     for width in (roll_up.width for roll_up in policy.roll_ups):
-        metrics = [roll_up_metric(names[1], width, figure) for figure in ALL_FIGURES]
+        metrics = [roll_up_metric(names[1], width, statistic) for statistic in ALL_STATISTICS]
         for key in ((rule.name, names[0], metric) for rule in rules for metric in metrics):
             instance = state.alarms.instances.get(key)
             if not (instance and instance.cursor and (stored := state.find_series(*key[1:]))):

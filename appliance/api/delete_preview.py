@@ -15,7 +15,7 @@ from appliance.api.spelled_globs import stored_globs
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE
 from appliance.names.globs import literal_prefix, matcher
-from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, figure_of, roll_ups_glob
+from appliance.names.roll_ups import ROLL_UP_STATISTICS, Width, roll_ups_glob, statistic_of
 from appliance.node.reads.newest import first_result
 from appliance.node.span_deletes import spans_to_delete
 from appliance.node.standby import AnyNode
@@ -104,7 +104,7 @@ async def _widened(node: AnyNode, sensor: str, metric: str, span: Span) -> tuple
     wider, example = span, ""
     async for counts in yielding(await whole_series_to_delete(node, sensor, metric)):
         source, width = policies.rolled_from(counts.metric)
-        if not (width and is_matched(source) and figure_of(counts.metric) == "count"):
+        if not (width and is_matched(source) and statistic_of(counts.metric) == "count"):
             continue
         windows = policies.zones.windows_of(width)
         for begin in {windows.begin_of(end) for end in span if TIME_MIN < end < TIME_MAX}:
@@ -167,8 +167,10 @@ async def find_only_copies(node: AnyNode, deletes: list[Delete]) -> PreviewDelet
             if width and info.value_type is not TEXT_TYPE:
                 statistics[info.sensor, source, width, span].append((info, its_span))
     for (_, source, width, _), series in statistics.items():
-        # One statistic stands for the window. Those outside ROLL_UP_FIGURES also exist where no reading was.
-        info, its_span = min(series, key=lambda entry: figure_of(entry[0].metric) not in ROLL_UP_FIGURES)
+        # One statistic stands for the window. Those outside ROLL_UP_STATISTICS also exist where no reading was.
+        info, its_span = min(
+            series, key=lambda entry: statistic_of(entry[0].metric) not in ROLL_UP_STATISTICS
+        )
         async for times in _without_readings(node, info, its_span, source, width):
             if not found.window_count or times[0] < found.oldest_unix_nano:
                 found.oldest_unix_nano = int(times[0])

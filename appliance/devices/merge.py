@@ -10,7 +10,7 @@ from appliance.devices.description import RANK_DEFAULT, Description
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.model import MeterKind
-from appliance.names.roll_ups import BASIS_FIGURE, STDDEV_FIGURE, figure_of
+from appliance.names.roll_ups import BASIS_STATISTIC, STDDEV_STATISTIC, statistic_of
 from appliance.names.suffixes import split_suffix
 from appliance.names.twins import without_device
 from appliance.state.descriptions.layer import EMPTY, Kind, Layer, fields_of, rolled_meter_kind
@@ -78,13 +78,13 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
 def of_roll_up(source: Description, metric: str, stored_unit: str) -> Description:
     """Return the description of a roll-up, such as `temperature@1h.mean`, from that of its source."""
     width = split_suffix(metric)[1].rpartition(".")[0]
-    figure = figure_of(metric)
-    name = f"{source.name} ({width.partition('-')[0]} {figure})"
+    statistic = statistic_of(metric)
+    name = f"{source.name} ({width.partition('-')[0]} {statistic})"
     rolled = structs.replace(source, metric=metric, name=name, unit=source.unit or stored_unit, pinned=False)
-    if figure in ("count", BASIS_FIGURE):
+    if statistic in ("count", BASIS_STATISTIC):
         rolled = structs.replace(rolled, unit=stored_unit, device_class="")
-    meter_kind = None if figure == STDDEV_FIGURE else rolled_meter_kind(source.meter_kind, figure)
-    if meter_kind is None or (figure.endswith("mean") and source.kind is Kind.STATE):
+    meter_kind = None if statistic == STDDEV_STATISTIC else rolled_meter_kind(source.meter_kind, statistic)
+    if meter_kind is None or (statistic.endswith("mean") and source.kind is Kind.STATE):
         return structs.replace(
             rolled, kind=Kind.MEASUREMENT, meter_kind=MeterKind.METER, words=None, number_words=()
         )

@@ -20,7 +20,7 @@ from raftberry.v1.reading_pb2 import Readings
 
 def without_needless_windows(source: Source, found: list[Readings]) -> list[Readings]:
     """Return the readings that are to be sent. A selection that names roll-ups gets all their windows."""
-    # The figures of a roll-up mostly come together, and have the same times.
+    # The statistics of a roll-up mostly come together, and have the same times.
     needless_of = cache(partial(_needless_starts, source))
     kept = []
     for readings in found:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from appliance import limits
 from appliance.names.glob_containment import contains, plainly
 from appliance.names.glob_index import GlobIndex, Globs
-from appliance.names.roll_ups import ROLL_UP_FIGURES, STDDEV_FIGURE, Width, usual_ns
+from appliance.names.roll_ups import ROLL_UP_STATISTICS, STDDEV_STATISTIC, Width, usual_ns
 from appliance.names.suffixes import has_suffix
 from appliance.names.twins import original_of
 from appliance.util.keep_periods import is_shorter
@@ -53,7 +53,7 @@ class Policy(Struct, frozen=True):
     @property
     def statistics(self) -> tuple[str, ...]:
         """The statistics that each roll-up must store before readings are dropped."""
-        return (*ROLL_UP_FIGURES, STDDEV_FIGURE) if self.stddev else ROLL_UP_FIGURES
+        return (*ROLL_UP_STATISTICS, STDDEV_STATISTIC) if self.stddev else ROLL_UP_STATISTICS
 
     def keep_ns_of(self, width: Width | None) -> int:
         """Return how long readings (None) or a roll-up of this width are kept. 0: for ever."""

@@ -24,27 +24,27 @@ from appliance.times.calendar_windows import Step, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.util.units import DURATION_UNITS, format_duration
 
-ROLL_UP_FIGURES: Final = ("mean", "min", "max", "count")
-"""The statistics (*figures* in names) that every roll-up stores, each as a series of its own."""
-TIME_MEAN_FIGURE: Final = "time_mean"
+ROLL_UP_STATISTICS: Final = ("mean", "min", "max", "count")
+"""The statistics that every roll-up stores, each as a series of its own."""
+TIME_MEAN_STATISTIC: Final = "time_mean"
 """The statistic that only the roll-ups of unevenly spaced series have: see state/retention/time_means.py."""
 
-STDDEV_FIGURE: Final = "stddev"
+STDDEV_STATISTIC: Final = "stddev"
 """The standard deviation of the population, which a roll-up has only if its policy asks for it."""
 
-END_FIGURES: Final = ("first", "last")
+END_STATISTICS: Final = ("first", "last")
 """A window's first and last value. Windows that were computed below features.V0_10 lack them."""
 
-INCREASE_FIGURE: Final = "increase"
-BASIS_FIGURE: Final = "basis"
-METER_FIGURES: Final = (INCREASE_FIGURE, BASIS_FIGURE)
+INCREASE_STATISTIC: Final = "increase"
+BASIS_STATISTIC: Final = "basis"
+METER_STATISTICS: Final = (INCREASE_STATISTIC, BASIS_STATISTIC)
 """The statistics that only the roll-ups of meters have: see tsdb/query/stored_increases.py."""
 
 _ENDINGS: Final = {
-    TIME_MEAN_FIGURE: "-Weighted.mean",
-    STDDEV_FIGURE: "-Stddev.mean",
-    INCREASE_FIGURE: "-Increase.count",
-    BASIS_FIGURE: "-Basis.count",
+    TIME_MEAN_STATISTIC: "-Weighted.mean",
+    STDDEV_STATISTIC: "-Stddev.mean",
+    INCREASE_STATISTIC: "-Increase.count",
+    BASIS_STATISTIC: "-Basis.count",
     "first": "-First.mean",
     "last": "-Last.mean",
 }
@@ -53,14 +53,14 @@ one does not change `is_roll_up`, on which `apply` depends. Each has one hyphen.
 
 _BY_ENDING: Final = {ending: name for name, ending in _ENDINGS.items()}
 
-ALL_FIGURES: Final = (*_ENDINGS, *ROLL_UP_FIGURES)
+ALL_STATISTICS: Final = (*_ENDINGS, *ROLL_UP_STATISTICS)
 
 ROLL_UP_DELAY_NS: Final = 60 * SECOND_NS
 """Delay between the end of a window and its roll-up. Later readings cause the window to be computed again. `apply`
 depends on it, so a change needs a feature level."""
 
 _ROLLED: Final = re.compile(
-    rf"(.+){SEPARATOR}([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
+    rf"(.+){SEPARATOR}([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_STATISTICS)})", re.ASCII
 )
 _CALENDAR_BIT: Final = 1 << 63
 
@@ -107,13 +107,13 @@ def width_key(width: Width) -> int:
     return _CALENDAR_BIT | int.from_bytes(hashlib.sha256(format_width(width).encode()).digest()[:8], "big")
 
 
-def roll_up_metric(metric: str, width: Width, figure: str) -> str:
-    return with_suffix(metric, format_width(width) + (_ENDINGS.get(figure) or f".{figure}"))
+def roll_up_metric(metric: str, width: Width, statistic: str) -> str:
+    return with_suffix(metric, format_width(width) + (_ENDINGS.get(statistic) or f".{statistic}"))
 
 
-def roll_ups_glob(metric: str, figure: str = "") -> str:
-    """Return the glob for the roll-ups of a metric or a glob, of any width. figure: one of ROLL_UP_FIGURES, or all."""
-    return with_suffix(metric, f"*.{figure}" if figure else "*")
+def roll_ups_glob(metric: str, statistic: str = "") -> str:
+    """Return the glob for the roll-ups of a metric or a glob, of any width, with one statistic or with all."""
+    return with_suffix(metric, f"*.{statistic}" if statistic else "*")
 
 
 def asks_for_roll_ups(glob: str) -> bool:
@@ -126,12 +126,12 @@ def glob_applies_to(glob: str, metric: str) -> bool:
     return SEPARATOR in glob or rolled_from(metric)[1] is None
 
 
-def figure_of(roll_up: str) -> str:
+def statistic_of(roll_up: str) -> str:
     """Return the statistic that a roll-up's metric holds, such as `mean` or `increase`."""
-    return extra_figure_of(roll_up) or roll_up.rpartition(".")[2]
+    return extra_statistic_of(roll_up) or roll_up.rpartition(".")[2]
 
 
-def extra_figure_of(metric: str) -> str:
+def extra_statistic_of(metric: str) -> str:
     """Return the extra statistic that the end of a metric or a glob names, such as `first`, or else ""."""
     return _BY_ENDING.get(metric[metric.rfind("-") :], "")
 
@@ -156,6 +156,6 @@ def rolled_from(metric: str, *, knows_ends: bool = True) -> tuple[str, Width | N
         width = CalendarWidth(parse_step(count + unit), zone.replace(".", "/"))
     except ValueError:
         return metric, None
-    if (extra := extra_figure_of(metric)) and (knows_ends or extra not in END_FIGURES):
+    if (extra := extra_statistic_of(metric)) and (knows_ends or extra not in END_STATISTICS):
         return source, rolled_from(metric.removesuffix(_ENDINGS[extra]) + ".max")[1] or width
     return source, width

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from appliance.errors import ConditionFailed
 from appliance.model import FLOAT_TYPE, TEXT_TYPE, Position
 from appliance.names.globs import literal_prefix, matcher
-from appliance.names.roll_ups import ALL_FIGURES, Width, is_allowed, roll_up_metric
+from appliance.names.roll_ups import ALL_STATISTICS, Width, is_allowed, roll_up_metric
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
@@ -198,7 +198,7 @@ async def _delete_outdated(
         counts = replace(info, metric=roll_up_metric(info.metric, width, "count"))
         stored = await _edge_reading(node, counts, begin, begin + 1, descending=False)
         if stored is not None and stored.value in outdated_counts:
-            for statistic in ALL_FIGURES:
+            for statistic in ALL_STATISTICS:
                 rolled = replace(info, metric=roll_up_metric(info.metric, width, statistic))
                 await _delete(node, rolled, Span(begin, begin), deadline_ns=deadline_ns)
 

@@ -22,7 +22,7 @@ from appliance.errors import (
     NotFound,
     limit_reached,
 )
-from appliance.names.roll_ups import METER_FIGURES, extra_figure_of, figure_of
+from appliance.names.roll_ups import METER_STATISTICS, extra_statistic_of, statistic_of
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.forward.table import MarkTable
@@ -91,9 +91,9 @@ class CorrectionTable:
         A meter's increases give None too, because they are stored with their corrections already applied.
         """
         source, width = self._policies.rolled_from(metric)
-        if width is None or extra_figure_of(metric) in METER_FIGURES:
+        if width is None or extra_statistic_of(metric) in METER_STATISTICS:
             return None
-        return RollUpName(source, width, figure_of(metric), self._policies.zones.windows_of(width))
+        return RollUpName(source, width, statistic_of(metric), self._policies.zones.windows_of(width))
 
     def continued_rows(self) -> ContinuedRows:
         """Return the rows of series and roll-ups that inherit older history through a `continue` correction.
@@ -298,7 +298,10 @@ class CorrectionTable:
 
     def _is_increase(self, metric: str) -> bool:
         """Return whether a roll-up holds a meter's increases. They are stored with corrections applied."""
-        return extra_figure_of(metric) in METER_FIGURES and self._policies.rolled_from(metric)[1] is not None
+        return (
+            extra_statistic_of(metric) in METER_STATISTICS
+            and self._policies.rolled_from(metric)[1] is not None
+        )
 
     def series_deleted(self, count: int, index: int, now: Now) -> None:
         """Delete the corrections of series that are now wholly gone, roll-ups included.

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from appliance.daemon.background import joined_task
 from appliance.forward.auto import statuses
-from appliance.forward.auto.statuses import FIGURES_AFTER_S, NEWS_AFTER_S, StatusKeeper
+from appliance.forward.auto.statuses import NEWS_AFTER_S, STATISTICS_AFTER_S, StatusKeeper
 from appliance.forwarding import ForwardStatus
 from appliance.state.forward.listing import add_marks
 from appliance.state.forward.receivers import StoredReceiver, set_receiver, store_progress
@@ -83,7 +83,7 @@ async def test_a_process_that_does_not_run_is_a_stall_after_an_hour(node: Memory
     assert "the forwarding process does not work" in stall(node)
 
 
-async def test_news_is_stored_soon_figures_seldom_and_no_change_never(
+async def test_news_is_stored_soon_statistics_seldom_and_no_change_never(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = SimpleNamespace(now_s=0.0)
@@ -107,11 +107,11 @@ async def test_news_is_stored_soon_figures_seldom_and_no_change_never(
         keeper.note("centre", STALLED, NOW_NS)
         assert [await is_proposed_after(one) for one in (NEWS_AFTER_S - 1, 1)] == [False, True]
         keeper.note("centre", replace(STALLED, waiting_count=6), NOW_NS)
-        assert [await is_proposed_after(one) for one in (FIGURES_AFTER_S - 1, 1)] == [False, True]
-        assert not await is_proposed_after(100 * FIGURES_AFTER_S)
+        assert [await is_proposed_after(one) for one in (STATISTICS_AFTER_S - 1, 1)] == [False, True]
+        assert not await is_proposed_after(100 * STATISTICS_AFTER_S)
 
 
-async def test_a_flapping_link_is_stored_no_more_often_than_figures_until_it_has_been_steady(
+async def test_a_flapping_link_is_stored_no_more_often_than_statistics_until_it_has_been_steady(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = SimpleNamespace(now_s=0.0)
@@ -128,14 +128,14 @@ async def test_a_flapping_link_is_stored_no_more_often_than_figures_until_it_has
                 count += 1
         return count
 
-    assert count_stores(86_400, is_failing=lambda now_s: now_s % 30 < 15) <= 86_400 / FIGURES_AFTER_S + 10
+    assert count_stores(86_400, is_failing=lambda now_s: now_s % 30 < 15) <= 86_400 / STATISTICS_AFTER_S + 10
     assert count_stores(3_600, is_failing=lambda _: False) <= 1
     assert count_stores(5, is_failing=lambda _: True) == 1
     assert count_stores(int(NEWS_AFTER_S), is_failing=lambda _: False) == 1
 
 
 @pytest.mark.parametrize("news", [{"is_failing": True}, {"refused_count": 1}])
-async def test_the_first_news_under_a_leader_is_stored_soon_after_hours_of_figures(
+async def test_the_first_news_under_a_leader_is_stored_soon_after_hours_of_statistics(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch, news: dict
 ) -> None:
     clock = SimpleNamespace(now_s=0.0)
@@ -144,7 +144,7 @@ async def test_the_first_news_under_a_leader_is_stored_soon_after_hours_of_figur
     steady = stored["centre"] = replace(STALLED, is_failing=False)
     keeper = keeper_of(node)
     for count in range(12):
-        clock.now_s += FIGURES_AFTER_S
+        clock.now_s += STATISTICS_AFTER_S
         keeper.note("centre", replace(steady, waiting_count=count), NOW_NS)
         stored["centre"] = keeper._take_if_due("centre")
     clock.now_s += NEWS_AFTER_S

@@ -30,16 +30,16 @@ def readings(tour):
     ]
     lines += [f"shake,sensor=pump value={at % 3} {BEGIN_S + at * 600}" for at in range(600)]
     for hour in range(8):
-        figures = {"min": 1, "mean": 2, "max": 99 if hour == 1 else 3, "count": "60i"}
+        statistics = {"min": 1, "mean": 2, "max": 99 if hour == 1 else 3, "count": "60i"}
         time = BEGIN_S + hour * HOUR_S
-        lines += [f"level@1h.{name},sensor=tank value={value} {time}" for name, value in figures.items()]
-        figures = {
+        lines += [f"level@1h.{name},sensor=tank value={value} {time}" for name, value in statistics.items()]
+        statistics = {
             "min": 5,
             "mean": 1002.5 if hour == 1 else 5,
             "max": 2000 if hour == 1 else 5,
             "count": "60i",
         }
-        lines += [f"power@1h.{name},sensor=oven value={value} {time}" for name, value in figures.items()]
+        lines += [f"power@1h.{name},sensor=oven value={value} {time}" for name, value in statistics.items()]
     lines += [f"power,sensor=oven value=5 {BEGIN_S + 8 * HOUR_S + at * 60}" for at in range(60)]
     lines += [f"energy,sensor=lamp value={at * 100} {BEGIN_S + at * 600}" for at in range(600)]
     assert write(tour, "\n".join(lines)) == 204
@@ -78,7 +78,7 @@ def test_meters_side_by_side_have_a_cost_each_and_a_sum_only_when_added_up(page)
     assert costs_in_file(page) == [30, 15, 45]
 
 
-def test_a_meter_in_wh_beside_one_in_kwh_has_all_figures_in_kwh(page):
+def test_a_meter_in_wh_beside_one_in_kwh_has_all_statistics_in_kwh(page):
     go(page, route(METERS[0], "lamp\nenergy", **span(2, 12), days=1))
     expect(page.locator(".series-card dd").filter(has_text=re.compile("Wh|€"))).to_contain_text(
         [re.compile(f"^{text}") for text in (r"6\skWh", r"€3\.00", r"0\.6\skWh", r"0\.6\skWh", r"7\.2\skWh")]
@@ -108,10 +108,10 @@ def test_a_span_that_cuts_a_roll_up_has_one_maximum_and_marks_it_as_an_estimate(
 @pytest.mark.parametrize("look", ["line", "hour"])
 def test_a_mean_with_the_share_of_a_cut_roll_up_is_marked_and_below_the_maximum(page, look):
     go(page, route("oven\npower", **span(1 + 40 / 60, 5), days=1) + f"&as={look}")
-    figures = page.locator(".series-card dl")
-    expect(figures).to_contain_text(re.compile(r"Mean\s*104\.8\sW⚠\sEstimated"))
+    statistics = page.locator(".series-card dl")
+    expect(statistics).to_contain_text(re.compile(r"Mean\s*104\.8\sW⚠\sEstimated"))
     if look == "line":
-        expect(figures).to_contain_text(re.compile(r"Maximum\s*2,000\sW⚠\sEstimated"))
+        expect(statistics).to_contain_text(re.compile(r"Maximum\s*2,000\sW⚠\sEstimated"))
 
 
 def test_a_typed_span_shows_its_times_and_survives_other_bars_and_a_save(page):

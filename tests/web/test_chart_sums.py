@@ -414,7 +414,7 @@ def test_a_compared_rms_is_marked_where_it_lacks_dropped_readings(tmp_path: Path
     assert computed(tmp_path, script) == ["⚠\u00a0Incomplete", "Earlier: 5 ⚠"]
 
 
-def test_rms_is_the_line_the_figure_of_a_view_and_a_column_of_the_file(tmp_path: Path) -> None:
+def test_rms_is_the_line_the_statistic_of_a_view_and_a_column_of_the_file(tmp_path: Path) -> None:
     script = """{
       const windows = { step_ms: 1000, times_ms: [0, 1000], min: [-1, -9], mean: [0, 0], max: [1, 9], rms: [1, 7] };
       const rest = { title: "A", unit: "", span_rms: 5, limits: [{ above: 8 }], gaps_ms: [], caveats: [] };

@@ -16,7 +16,7 @@ from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.spelled_globs import listable
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.names.globs import is_pattern
-from appliance.names.roll_ups import ALL_FIGURES
+from appliance.names.roll_ups import ALL_STATISTICS
 from appliance.names.spelling import kept_name
 from appliance.node.reads.newest import first_result
 from appliance.node.reads.series_search import CheckRead, series_filter
@@ -36,7 +36,7 @@ from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.corrections_pb2 import ChangeCorrections
 from raftberry.v1 import correction_pb2, reading_pb2
 
-EVALUATED_ROLL_UPS_MAX: Final = len(ALL_FIGURES) * limits.ROLL_UPS_MAX
+EVALUATED_ROLL_UPS_MAX: Final = len(ALL_STATISTICS) * limits.ROLL_UPS_MAX
 """The most roll-up series whose newest window a change carries: every statistic of a policy's widths."""
 
 
@@ -122,7 +122,7 @@ class CorrectionService(Service):
 def _stored_equal(wanted: Correction, others: Sequence[Correction]) -> Correction | None:
     """Return the stored correction that a request repeats, if any.
 
-    Raises ConditionFailed for a convert with the figures of a stored one in an overlapping span, as when a script with
+    Raises ConditionFailed for a convert with the numbers of a stored one in an overlapping span, as when a script with
     a relative time runs again. Both would apply. Other kinds do not add up.
     """
     for other in others:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from appliance.names.policy_options import step_of
-from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.names.roll_ups import ROLL_UP_STATISTICS
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.text import format_time
 from appliance.util.keep_periods import drops_deviations, drops_sooner
@@ -90,7 +90,7 @@ def policy_warnings(
     wanted: policy_pb2.Policy | None,
     longest_losses: Sequence[tuple[str, int]] = (),
 ) -> Iterator[ChangeWarning]:
-    """Yield the warnings that follow from the figures of a forecast.
+    """Yield the warnings that follow from the numbers of a forecast.
 
     wanted: the policy to set, if any. longest_losses: names of series, with the nanoseconds that they lose.
     """
@@ -122,7 +122,7 @@ def policy_warnings(
             )
     lacking = found.new_series_count - found.free_series_count
     if lacking > 0:
-        series_per_roll_up = len(ROLL_UP_FIGURES) + (1 if wanted and wanted.stddev else 0)
+        series_per_roll_up = len(ROLL_UP_STATISTICS) + (1 if wanted and wanted.stddev else 0)
         yield ChangeWarning(
             code="roll_ups_full",
             text=f"{-(-lacking // series_per_roll_up)} of the roll-ups will not fit: {found.new_series_count} more "

@@ -24,10 +24,10 @@ LOOK_EVERY_S: Final = 5.0
 NEWS_AFTER_S: Final = 15.0
 """The least time between two stores of a status whose kind has changed.
 
-It doubles with each store, up to FIGURES_AFTER_S. A link may fail every few seconds, and each store is a commit.
+It doubles with each store, up to STATISTICS_AFTER_S. A link may fail every few seconds, and each store is a commit.
 """
 
-FIGURES_AFTER_S: Final = 600.0
+STATISTICS_AFTER_S: Final = 600.0
 """The least time between two stores if only counts and times have changed, as they do with each reading."""
 
 STEADY_AFTER_S: Final = 1_800.0
@@ -123,7 +123,7 @@ class StatusKeeper:
         if not self._is_due(name):
             return None
         doubled_s = 2 * self._news_delays_s.get(name, 0.0)
-        self._news_delays_s[name] = min(max(doubled_s, NEWS_AFTER_S), FIGURES_AFTER_S)
+        self._news_delays_s[name] = min(max(doubled_s, NEWS_AFTER_S), STATISTICS_AFTER_S)
         self._stored_s[name] = time.monotonic()
         return self._reports.live[name]
 
@@ -133,7 +133,7 @@ class StatusKeeper:
         if live is None or live.as_stored() == stored:
             return False
         is_news = stored is None or _kind(live) != _kind(stored)
-        delay_s = self._news_delays_s.get(name, NEWS_AFTER_S) if is_news else FIGURES_AFTER_S
+        delay_s = self._news_delays_s.get(name, NEWS_AFTER_S) if is_news else STATISTICS_AFTER_S
         return name not in self._stored_s or time.monotonic() >= self._stored_s[name] + delay_s
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from appliance.names.roll_ups import TIME_MEAN_FIGURE, Width, roll_up_metric
+from appliance.names.roll_ups import TIME_MEAN_STATISTIC, Width, roll_up_metric
 from appliance.state.corrections import corrected_window
 from appliance.state.retention.roll_up_windows import RollUpWindows
 from appliance.state.retention.time_means import time_means_between
@@ -54,7 +54,7 @@ def newest_windows(
         else None
     )
     if means and len(means.times):
-        statistics[TIME_MEAN_FIGURE] = means
+        statistics[TIME_MEAN_STATISTIC] = means
     for statistic, columns in statistics.items():
         # A weighted mean that repeats the one before has no window of its own.
         yield corrected_window(roll_up_metric(view.metric, width, statistic), begin, columns.values.item(-1))

@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.model import MeterKind
-from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE
+from appliance.names.roll_ups import BASIS_STATISTIC, INCREASE_STATISTIC
 from raftberry.internal.v1.descriptions_pb2 import DescriptionLayer
 
 RANK_MAX: Final = 100
@@ -84,14 +84,14 @@ RESET_FIELDS: Final = frozenset(Layer.__struct_fields__) - {"meter_kind"}
 """The names that an edit may reset. `kind` covers `meter_kind`."""
 
 
-def rolled_meter_kind(kind: MeterKind, figure: str) -> MeterKind | None:
+def rolled_meter_kind(kind: MeterKind, statistic: str) -> MeterKind | None:
     """Return the meter kind of one statistic of a meter's roll-up, or None if that statistic is no meter.
 
     The mean or maximum of totals is such a total again. That of amounts adds up to nothing. Increases are amounts.
     """
-    if figure == INCREASE_FIGURE:
+    if statistic == INCREASE_STATISTIC:
         return MeterKind.AMOUNT
-    return None if figure in ("count", BASIS_FIGURE) or kind is MeterKind.AMOUNT else kind
+    return None if statistic in ("count", BASIS_STATISTIC) or kind is MeterKind.AMOUNT else kind
 
 
 def fields_of(layer: Layer) -> dict[str, Any]:

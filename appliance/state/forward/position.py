@@ -144,7 +144,7 @@ class MarkedPosition:
         if self._names_roll_ups:
             return
         selected = {name: span for name, span in spans.items() if self.selects(*name[:2])}
-        self.add(roll_ups.all_figures(self._series, selected))
+        self.add(roll_ups.all_statistics(self._series, selected))
 
     def selects(self, sensor: str, metric: str) -> bool:
         return any(matcher(glob)(sensor) for glob in self.header.sensors) and self._selects_metric(metric)

@@ -75,8 +75,8 @@ def written_spans(table: SeriesTable, rows: Column, times: Column) -> WindowSpan
     return spans
 
 
-def all_figures(table: SeriesTable, spans: WindowSpans) -> Marks:
-    """Return marks for all figures of some windows, because a count decides on the others and may come after them."""
+def all_statistics(table: SeriesTable, spans: WindowSpans) -> Marks:
+    """Return marks for all statistics of some windows, since a count decides on the others and may come after them."""
     wanted = [
         (roll_up.row, _width_ns(roll_up.metric), span.first, span.last)
         for roll_up in table.roll_ups_of({(sensor, source) for sensor, source, _ in spans})

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.names.roll_ups import Width, figure_of, usual_ns
+from appliance.names.roll_ups import Width, statistic_of, usual_ns
 from appliance.state.alarms.instances import InstanceKey, WindowCursor
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import encode_columns
@@ -93,14 +93,14 @@ def complete_windows(watched: WatchedRollUp, store: StoredReadings) -> Found:
     recent = raw.last_before(min(watched.horizon, TIME_MAX - 1) + 1, RECENT_READINGS).times
     if not len(recent) or (last := recent.item(-1)) <= watched.history_end:
         return Found()
-    figure = figure_of(watched.key[2])
+    statistic = statistic_of(watched.key[2])
     # The last value also gives a mean to the window after its own. All further ones are like that.
-    final = windows.end_of(windows.end_of(last)) if figure == "mean" else windows.end_of(last)
+    final = windows.end_of(windows.end_of(last)) if statistic == "mean" else windows.end_of(last)
     complete_to = min(final, windows.begin_of(_covered_until(raw, recent, watched.due_to)))
     waits_until = None
     if last < watched.due_to and complete_to < final:
         waits_until = windows.end_of(complete_to) if complete_to == watched.due_to else TIME_MAX
-    is_worsening = (figure, watched.rule.condition) in _ONLY_WORSENING
+    is_worsening = (statistic, watched.rule.condition) in _ONLY_WORSENING
     wanted_to = min(final, watched.due_to) if is_worsening else complete_to
     end = min(wanted_to, watched.rolled_to)
 
@@ -186,7 +186,7 @@ def _read(watched: WatchedRollUp, store: StoredReadings, start: int, end: int) -
     stored = _before(stored, end)
     if len(stored.times) == WINDOWS_MAX:
         end = watched.windows.end_of(stored.times.item(-1))
-    if figure_of(watched.key[2]) != "mean":
+    if statistic_of(watched.key[2]) != "mean":
         return stored, end
     # A window whose readings are gone keeps its stored mean.
     whole_from = first_whole(watched.windows, watched.raw.dropped_before)

@@ -13,7 +13,7 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from appliance.model import MeterKind
-from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE, Width, roll_up_metric
+from appliance.names.roll_ups import BASIS_STATISTIC, INCREASE_STATISTIC, Width, roll_up_metric
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, Times, Values, concatenate, find
@@ -61,7 +61,7 @@ class IncreaseRows(Struct, frozen=True):
         present = concatenate([_NOTHING, *(result[Aggregation.COUNT] for result in counted)])
         stored_counts, stored_increases, stored_bases = (
             concatenate([_NOTHING, *(reader.between(since, end - 1) if reader else ())])
-            for reader in (counts, self._stored(raw, INCREASE_FIGURE), self._stored(raw, BASIS_FIGURE))
+            for reader in (counts, self._stored(raw, INCREASE_STATISTIC), self._stored(raw, BASIS_STATISTIC))
         )
         filled = np.union1d(present.times, stored_counts.times)
         if not len(filled):
@@ -111,8 +111,8 @@ class IncreaseRows(Struct, frozen=True):
             return {}
         times = begins[is_written]
         return {
-            INCREASE_FIGURE: Columns(times, increases[is_written]),
-            BASIS_FIGURE: Columns(times, bases[is_written]),
+            INCREASE_STATISTIC: Columns(times, increases[is_written]),
+            BASIS_STATISTIC: Columns(times, bases[is_written]),
         }
 
     def window_end_after(self, store: StoredReadings, time: int) -> int:
@@ -139,9 +139,9 @@ class IncreaseRows(Struct, frozen=True):
     def _raw(self, store: StoredReadings) -> SeriesReader:
         return SeriesReader(self.sources.views.narrowed[self.sources.names], store)
 
-    def _stored(self, raw: SeriesReader, figure: str) -> SeriesReader | None:
+    def _stored(self, raw: SeriesReader, statistic: str) -> SeriesReader | None:
         sensor, metric = self.sources.names
-        view = self.sources.views.narrowed.get((sensor, roll_up_metric(metric, self.width, figure)))
+        view = self.sources.views.narrowed.get((sensor, roll_up_metric(metric, self.width, statistic)))
         return raw.of(view) if view else None
 
     def _history(self, raw: SeriesReader) -> History:
@@ -153,7 +153,7 @@ class IncreaseRows(Struct, frozen=True):
 
     def _begins_in_new_outlier(self, raw: SeriesReader, totals: Totals, whole_from: int) -> bool:
         """Return whether the kept readings begin inside a run of outliers that the stored rows do not flag."""
-        bases = self._stored(raw, BASIS_FIGURE)
+        bases = self._stored(raw, BASIS_STATISTIC)
         begin, is_outlier = totals.step_at(whole_from - 1)
         return bool(
             is_outlier and bases and not (bases.last_before(begin + 2, 1).values & int(Flag.SKIPPED)).all()

@@ -79,7 +79,7 @@ def survey_usage(retention: Retention, now_ns: int, drop_delay_ns: int = 0) -> S
     """Examine every series. drop_delay_ns: how long retention's timer and lag may delay a drop."""
     keys: list[SeriesKey] = []
     policies: list[Policy | None] = []
-    figures = array("d")
+    facts = array("d")
     for batch in batched(retention.each_series(), ITEMS_PER_STEP):
         for series in batch:
             if series is None or series.value_type is None:
@@ -89,7 +89,7 @@ def survey_usage(retention: Retention, now_ns: int, drop_delay_ns: int = 0) -> S
             keep_ns = policy.keep_ns_of(retention.policies.rolled_from(metric)[1]) if policy else 0
             keys.append(series.key)
             policies.append(policy)
-            figures.extend(
+            facts.extend(
                 (
                     _size_bytes(series),
                     now_ns - series.first_time,
@@ -98,7 +98,7 @@ def survey_usage(retention: Retention, now_ns: int, drop_delay_ns: int = 0) -> S
                 )
             )
         yield
-    sizes_bytes, first_ages_ns, last_ages_ns, keeps_ns = np.asarray(figures).reshape(-1, 4).T
+    sizes_bytes, first_ages_ns, last_ages_ns, keeps_ns = np.asarray(facts).reshape(-1, 4).T
     is_live = last_ages_ns < ENDED_AFTER_NS
     spans_ns_min = np.where(sizes_bytes < FEW_BYTES, DAY_NS, HOUR_NS)
     spans_ns = np.maximum(first_ages_ns, np.minimum(keeps_ns, spans_ns_min))

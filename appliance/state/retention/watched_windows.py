@@ -15,9 +15,9 @@ from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.names.globs import matcher
 from appliance.names.policies import Policy
 from appliance.names.roll_ups import (
-    ALL_FIGURES,
+    ALL_STATISTICS,
     ROLL_UP_DELAY_NS,
-    STDDEV_FIGURE,
+    STDDEV_STATISTIC,
     Width,
     asks_for_roll_ups,
     roll_up_metric,
@@ -60,12 +60,12 @@ def watched_widths(rule: Rule, source: Names, policy: Policy | None) -> list[Wid
     sensor, metric = source
     if policy is None or not asks_for_roll_ups(rule.metric) or not matcher(rule.sensor)(sensor):
         return []
-    figures = [figure for figure in ALL_FIGURES if policy.stddev or figure != STDDEV_FIGURE]
+    statistics = [statistic for statistic in ALL_STATISTICS if policy.stddev or statistic != STDDEV_STATISTIC]
     is_watched = matcher(rule.metric)
     return [
         roll_up.width
         for roll_up in policy.roll_ups
-        if any(is_watched(roll_up_metric(metric, roll_up.width, figure)) for figure in figures)
+        if any(is_watched(roll_up_metric(metric, roll_up.width, statistic)) for statistic in statistics)
     ]
 
 

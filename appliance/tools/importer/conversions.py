@@ -9,7 +9,13 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE, STDDEV_FIGURE, figure_of, is_roll_up
+from appliance.names.roll_ups import (
+    BASIS_STATISTIC,
+    INCREASE_STATISTIC,
+    STDDEV_STATISTIC,
+    is_roll_up,
+    statistic_of,
+)
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tsdb.corrections import Correction, CorrectionKind, Interval, SeriesCorrections
@@ -17,7 +23,7 @@ from appliance.tsdb.corrections import Correction, CorrectionKind, Interval, Ser
 Times = NDArray[np.int64]
 Numbers = NDArray[np.float64]
 
-_UNCONVERTED_FIGURES: Final = ("count", INCREASE_FIGURE, BASIS_FIGURE)
+_UNCONVERTED_STATISTICS: Final = ("count", INCREASE_STATISTIC, BASIS_STATISTIC)
 _DECIMALS_MAX: Final = 17
 """With as many decimals, rounding no longer changes a number of usual size."""
 
@@ -27,18 +33,18 @@ class Conversions:
 
     def __init__(self, sensor: str, metric: str, corrections: Iterable[Correction]) -> None:
         self._name = f"{sensor} {metric}"
-        self._figure = figure_of(metric) if is_roll_up(metric) else ""
+        self._statistic = statistic_of(metric) if is_roll_up(metric) else ""
         converts = tuple(
             correction for correction in corrections if correction.kind is CorrectionKind.CONVERT
         )
         intervals = SeriesCorrections((sensor, metric), converts).intervals
-        if self._figure == STDDEV_FIGURE:
+        if self._statistic == STDDEV_STATISTIC:
             # Neither an offset nor a sign changes a deviation.
             intervals = tuple(
                 interval._replace(conversions=tuple((abs(factor), 0.0) for factor, _ in interval.conversions))
                 for interval in intervals
             )
-        is_converted = self._figure not in _UNCONVERTED_FIGURES
+        is_converted = self._statistic not in _UNCONVERTED_STATISTICS
         self._intervals = [interval for interval in intervals if interval.conversions and is_converted]
 
     def __bool__(self) -> bool:
@@ -67,7 +73,10 @@ class Conversions:
         """Return the readings that are shown as these. Raises FileRefused."""
         bits, is_exact = readings.bits.copy(), readings.is_exact.copy()
         for interval, is_within in self._parts(readings.times):
-            if self._figure in ("min", "max") and math.prod(factor for factor, _ in interval.conversions) < 0:
+            if (
+                self._statistic in ("min", "max")
+                and math.prod(factor for factor, _ in interval.conversions) < 0
+            ):
                 raise FileRefused(
                     f"a negative factor has swapped the minima and maxima of {self._name}, so they cannot be "
                     "converted back: nothing was written; export a span without roll-ups"

@@ -24,10 +24,10 @@ from msgspec.structs import replace
 
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE
 from appliance.names.roll_ups import (
-    END_FIGURES,
-    ROLL_UP_FIGURES,
-    STDDEV_FIGURE,
-    TIME_MEAN_FIGURE,
+    END_STATISTICS,
+    ROLL_UP_STATISTICS,
+    STDDEV_STATISTIC,
+    TIME_MEAN_STATISTIC,
     Width,
     roll_up_metric,
     usual_ns,
@@ -67,7 +67,7 @@ class RollUpName(NamedTuple):
 
 def stored_statistic(interval: Interval, statistic: str) -> tuple[str, Interval]:
     """Return the stored statistic that gives a corrected one in an interval, and the interval that converts it."""
-    if statistic == STDDEV_FIGURE:
+    if statistic == STDDEV_STATISTIC:
         # Neither an offset nor a sign changes a deviation.
         factors = tuple((abs(factor), 0.0) for factor, _ in interval.conversions)
         return statistic, interval._replace(conversions=factors)
@@ -84,7 +84,7 @@ class CorrectedRollUp:
         self._name = name
         self._windows = name.windows
         self._readings = readings = CorrectedReadings((own.sensor, name.source), corrections, find)
-        statistics = (*ROLL_UP_FIGURES, *END_FIGURES, STDDEV_FIGURE, TIME_MEAN_FIGURE)
+        statistics = (*ROLL_UP_STATISTICS, *END_STATISTICS, STDDEV_STATISTIC, TIME_MEAN_STATISTIC)
         rolled = [self._rolled(source, statistic) for source in readings.sources for statistic in statistics]
         self._stored = StoredViews({names: find(names) for names in rolled})
         self.series_refs = [own.series_ref]
@@ -94,8 +94,8 @@ class CorrectedRollUp:
         fixed_types = {
             "count": INTEGER_TYPE,
             "mean": FLOAT_TYPE,
-            STDDEV_FIGURE: FLOAT_TYPE,
-            TIME_MEAN_FIGURE: FLOAT_TYPE,
+            STDDEV_STATISTIC: FLOAT_TYPE,
+            TIME_MEAN_STATISTIC: FLOAT_TYPE,
         }
         value_type = fixed_types.get(name.statistic)
         self._value_type = value_type or common_type(typed, converts=readings.converts)
@@ -126,7 +126,7 @@ class CorrectedRollUp:
         start = self._windows.end_of(max(first, self.view.first_time) - 1)
         end = min(self._windows.end_of(min(last, self.view.last_time)), TIME_MAX)
         kept_from = {source: self._kept_from(source) for source in self._readings.sources}
-        is_held = self._name.statistic == TIME_MEAN_FIGURE
+        is_held = self._name.statistic == TIME_MEAN_STATISTIC
         carried = list(self._carried(read_stored, start, end)) if is_held else []
         cuts = self._cuts(start, end, [*kept_from.values(), *(time for span in carried for time in span)])
         for begin, until in pairwise(cuts):
@@ -243,7 +243,7 @@ class CorrectedRollUp:
 
         for piece in stored(interval, statistic):
             part = interval._replace(first=int(piece.times[0]), last=int(piece.times[-1]))
-            if interval.has_limits and statistic == TIME_MEAN_FIGURE:
+            if interval.has_limits and statistic == TIME_MEAN_STATISTIC:
                 part = part._replace(first=max(part.first - usual_ns(self._name.width) - _HELD_NS, TIME_MIN))
                 for extremes in filter(None, (list(stored(part, "min")), list(stored(part, "max")))):
                     piece = self._within_limits(piece, concatenate(extremes), interval.source)
@@ -277,7 +277,7 @@ class CorrectedRollUp:
         """Compute the windows within first <= time <= last from the corrected readings."""
         if not self._readings.stored.found or first > last:
             return
-        if self._name.statistic == TIME_MEAN_FIGURE:
+        if self._name.statistic == TIME_MEAN_STATISTIC:
             held = self._readings.read(read_stored, max(first - DAY_NS, TIME_MIN), last)
             steps = time_mean_steps(held, self._windows.grid(), first, last + 1)
             yield from [steps] if steps and len(steps.times) else []

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from appliance.errors import InvalidArgument
 from appliance.model import FLOAT_TYPE, MeterKind
-from appliance.names.roll_ups import STDDEV_FIGURE, usual_ns
+from appliance.names.roll_ups import STDDEV_STATISTIC, usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, concatenate, without_nan
@@ -227,7 +227,7 @@ class SeriesQuery:
             return []
         ends = [(kind,) for kind in self._from_windows if kind in _ENDS]
         exact = [kind for kind in self._from_windows if kind not in _ENDS]
-        deviations = tuple(kind for kind in exact if STDDEV_FIGURE in ROLLED_STATISTICS[kind])
+        deviations = tuple(kind for kind in exact if STDDEV_STATISTIC in ROLLED_STATISTICS[kind])
         totals = tuple(kind for kind in exact if kind in _TOTALS)
         others = tuple(kind for kind in exact if kind not in (*deviations, *totals))
         groups = [group for group in (totals, deviations, others, *ends) if group]
@@ -255,7 +255,7 @@ class SeriesQuery:
                 pieces = source.between(first, last, {"last", "mean"}, caveats)
             aggregator = Aggregator(group, self.grid, label=self.spec.start)
             results = _whole(aggregator.run_summarized(pieces), dict.fromkeys(group, lost))
-            # A chart shows its other figures, and leaves this one empty.
+            # A chart shows its other statistics, and leaves this one empty.
             if self.spec.has_steps or not self.spec.uses_roll_ups:
                 yield from results
                 return

@@ -12,7 +12,7 @@ from itertools import chain
 
 import numpy as np
 
-from appliance.names.roll_ups import TIME_MEAN_FIGURE, usual_ns
+from appliance.names.roll_ups import TIME_MEAN_STATISTIC, usual_ns
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX
 from appliance.tsdb.encoding.columns import Columns, Times, without_nan
 from appliance.tsdb.format.summaries import Mask, Summaries
@@ -306,7 +306,7 @@ def _means_of(part: Part, first: int, last: int) -> Iterator[tuple[SeriesReader,
 
     Yield a reader with the first and last time of each.
     """
-    stored = part.stored(TIME_MEAN_FIGURE)
+    stored = part.stored(TIME_MEAN_STATISTIC)
     change = TIME_MAX + 1
     if stored:
         # Imported windows may lack the weighted means that those around them have.
@@ -314,7 +314,7 @@ def _means_of(part: Part, first: int, last: int) -> Iterator[tuple[SeriesReader,
         change = min(stored.first_from(since, 1, usable).times.tolist(), default=change)
     for statistic, since, through in (
         ("mean", first, min(last, change - 1)),
-        (TIME_MEAN_FIGURE, max(first, change), last),
+        (TIME_MEAN_STATISTIC, max(first, change), last),
     ):
         if since <= through and (means := part.corrected(statistic)):
             yield means, since, through

@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from appliance.model import MeterKind, ValueType
-from appliance.names.roll_ups import STDDEV_FIGURE
+from appliance.names.roll_ups import STDDEV_STATISTIC
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
@@ -83,8 +83,8 @@ ROLLED_STATISTICS: Final = {
     Aggregation.SUM: ("mean",),
     # Only the means show which windows a correction hides.
     Aggregation.COUNT: ("mean",),
-    Aggregation.STDDEV: ("mean", STDDEV_FIGURE),
-    Aggregation.RMS: ("mean", STDDEV_FIGURE),
+    Aggregation.STDDEV: ("mean", STDDEV_STATISTIC),
+    Aggregation.RMS: ("mean", STDDEV_STATISTIC),
 }
 """The aggregations that whole windows of a roll-up give exactly, and its statistics that they need beside the count."""
 

@@ -25,7 +25,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.model import MeterKind
-from appliance.names.roll_ups import BASIS_FIGURE, INCREASE_FIGURE
+from appliance.names.roll_ups import BASIS_STATISTIC, INCREASE_STATISTIC
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
 from appliance.tsdb.encoding.columns import Columns, Times, concatenate, find
@@ -111,8 +111,8 @@ class StoredIncreases:
         self._new_meters = new_meters
         self._part = part
         self._kind = kind
-        self._increases = part.stored(INCREASE_FIGURE)
-        self._bases = part.stored(BASIS_FIGURE)
+        self._increases = part.stored(INCREASE_STATISTIC)
+        self._bases = part.stored(BASIS_STATISTIC)
 
     def rows(self, first: int, last: int) -> Iterator[Rows]:
         """Yield the stored rows up to `last`, from the last that begins at or before `first`.

@@ -16,7 +16,7 @@ from typing import Final
 import numpy as np
 
 from appliance.model import INTEGER_TYPE
-from appliance.names.roll_ups import END_FIGURES, figure_of, is_roll_up, rolled_from
+from appliance.names.roll_ups import END_STATISTICS, is_roll_up, rolled_from, statistic_of
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, SeriesIds
 from appliance.tsdb.encoding.batch_codec import DecodedBatch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
@@ -27,7 +27,7 @@ from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import KIND
 from appliance.tsdb.series.table import SeriesTable
 
-_OF_SAME_TYPE: Final = ("min", "max", *END_FIGURES)
+_OF_SAME_TYPE: Final = ("min", "max", *END_STATISTICS)
 """The statistics of a roll-up that have the value type of its source. They are widened together with it."""
 
 
@@ -55,7 +55,7 @@ def widened_by(table: SeriesTable, ids: SeriesIds, names: Sequence[SeriesKey]) -
 
 
 def _has_source_type(metric: str) -> bool:
-    return not is_roll_up(metric) or figure_of(metric) in _OF_SAME_TYPE
+    return not is_roll_up(metric) or statistic_of(metric) in _OF_SAME_TYPE
 
 
 def before_widening(decoded: DecodedBatch, widened: Sequence[Series]) -> DecodedBatch:

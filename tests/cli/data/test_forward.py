@@ -360,17 +360,17 @@ def test_roll_ups_are_sent_for_the_time_before_the_stored_readings(
     }
 
 
-FIGURES = ("count", "max", "mean", "min")
+STATISTICS = ("count", "max", "mean", "min")
 
 
 @pytest.fixture
 def bring(raftberry: Raftberry, tmp_path):
-    """Return a function that imports hourly windows of some sensors, each figure with the same value."""
+    """Return a function that imports hourly windows of some sensors, each statistic with the same value."""
 
-    def bring(sensors, hours, value, figures=FIGURES, width="1h"):
+    def bring(sensors, hours, value, statistics=STATISTICS, width="1h"):
         rows = (
-            f"{format_time(THEN + hour * HOUR_NS)},{sensor},temperature@{width}.{figure},{value}\n"
-            for sensor, figure, hour in product(sensors, figures, hours)
+            f"{format_time(THEN + hour * HOUR_NS)},{sensor},temperature@{width}.{statistic},{value}\n"
+            for sensor, statistic, hour in product(sensors, statistics, hours)
         )
         (path := tmp_path / "windows.csv").write_text("time,sensor,metric,value\n" + "".join(rows))
         assert raftberry("import", str(path), "--yes").status == 0
@@ -379,7 +379,7 @@ def bring(raftberry: Raftberry, tmp_path):
 
 
 def sent_windows(receiver) -> set[tuple[str, str, int]]:
-    """Return the sensor, the figure and the hour of each line of a roll-up."""
+    """Return the sensor, the statistic and the hour of each line of a roll-up."""
     found = (re.fullmatch(r".*@.*\.(\w+),sensor=(\S+) \S+ (\d+)", sent) for sent in receiver.lines)
     return {(match[2], match[1], (int(match[3]) - THEN) // HOUR_NS) for match in found if match}
 
@@ -397,8 +397,8 @@ def test_imported_windows_are_sent_if_they_count_more_than_the_readings(
     bring(["kitchen", "kiln", "other"], range(6), 2)
     assert raftberry(*forward).status == 0
     assert sent_windows(receiver) == {
-        *product(["kitchen"], FIGURES, (1, 2, 3, 5)),
-        *product(["kiln"], FIGURES, range(6)),
+        *product(["kitchen"], STATISTICS, (1, 2, 3, 5)),
+        *product(["kiln"], STATISTICS, range(6)),
     }
     receiver.lines.clear()
     raftberry(*forward)
@@ -419,13 +419,13 @@ def test_windows_that_came_with_their_readings_are_not_sent(
     assert (len(receiver.lines), sent_windows(receiver)) == (2, set())
 
 
-def test_a_higher_count_sends_the_figures_that_came_before_it(node, raftberry: Raftberry, receiver, bring):
+def test_a_higher_count_sends_the_statistics_that_came_before_it(node, raftberry: Raftberry, receiver, bring):
     write(node, "kitchen", "temperature", THEN)
     bring(["kitchen"], [0], 1)
     raftberry("forward", receiver.url, "--once")
     bring(["kitchen"], [0], 5, ["count"])
     raftberry("forward", receiver.url, "--once")
-    assert sent_windows(receiver) == set(product(["kitchen"], FIGURES, [0]))
+    assert sent_windows(receiver) == set(product(["kitchen"], STATISTICS, [0]))
 
 
 def test_a_token_that_may_not_read_roll_ups_is_named(node, raftberry: Raftberry, receiver, monkeypatch):

@@ -11,7 +11,7 @@ from appliance import features
 from appliance.cli.cluster.salvage import describe_losses
 from appliance.model import REGULAR, Position
 from appliance.names.policies import Policy, RollUp
-from appliance.names.roll_ups import STDDEV_FIGURE, roll_up_metric
+from appliance.names.roll_ups import STDDEV_STATISTIC, roll_up_metric
 from appliance.node.salvage.backup import Losses
 from appliance.node.salvage.replay import Replay
 from appliance.state import StateMachine, StateOptions
@@ -91,7 +91,7 @@ def test_a_guard_that_level_18_had_too_leaves_no_doubt() -> None:
 def test_a_series_past_the_limit_is_in_doubt_at_level_18(monkeypatch: pytest.MonkeyPatch) -> None:
     restore = StateMachine.restore
     monkeypatch.setattr(StateMachine, "restore", lambda reader: restore(reader, StateOptions(series_max=1)))
-    deviations = roll_up_metric("m", HOUR_NS, STDDEV_FIGURE)
+    deviations = roll_up_metric("m", HOUR_NS, STDDEV_STATISTIC)
 
     replay = replayed(log_of(write([1], [1.0]), write([1], [1.0], metric=deviations), level=features.V0_8))
 

@@ -16,7 +16,7 @@ from appliance.errors import Overloaded
 from appliance.limits import MIB
 from appliance.model import ValueType
 from appliance.names.policies import Policy, RollUp
-from appliance.names.roll_ups import ROLL_UP_DELAY_NS, figure_of
+from appliance.names.roll_ups import ROLL_UP_DELAY_NS, statistic_of
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.report import own_problems
 from appliance.node.status.series_problems import SeriesProblems
@@ -244,7 +244,7 @@ class _Written:
     def _compute(self, *round_: Any) -> list[command_pb2.Operation]:
         operations = roll_ups.compute(*round_)
         for one in operations:
-            means = [columns for columns in one.roll_up.columns if figure_of(columns.metric) == "mean"]
+            means = [columns for columns in one.roll_up.columns if statistic_of(columns.metric) == "mean"]
             self.rounds.append(sum(len(decode_columns(columns).times) for columns in means))
         return operations
 
@@ -355,13 +355,13 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
         run_until_clocks_are_known(made)
         made.run_for(5_000)
         assert leader.core.state.find_series("greenhouse", "t").is_emptied
-        figures = [metric for _, metric in leader.core.state.series_names() if metric != "t"]
-        before = {metric: values_of(leader, metric) for metric in figures}
+        statistics = [metric for _, metric in leader.core.state.series_names() if metric != "t"]
+        before = {metric: values_of(leader, metric) for metric in statistics}
         assert sum(before["t@1h.count"].values()) == 100
         for late in (40 * SECOND_NS, 10 * SECOND_NS):
             submit(made, leader, write([began + late], [-5.0]))
             made.run_for(3_000)
-            assert {metric: values_of(leader, metric) for metric in figures} == before
+            assert {metric: values_of(leader, metric) for metric in statistics} == before
         made.run_for(5_000)
         assert leader.core.state.find_series("greenhouse", "t").is_emptied, "it goes as the others did"
         fresh = made.clock.wall_ns() - 3 * HOUR_NS

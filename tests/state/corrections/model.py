@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from appliance.tsdb.corrections import Correction, CorrectionKind
 
 Readings = dict[int, Any]
-FIGURES = {"min": min, "max": max, "mean": fmean, "count": len}
+STATISTICS = {"min": min, "max": max, "mean": fmean, "count": len}
 
 
 def holds(correction: Correction, time: int) -> bool:
@@ -73,10 +73,10 @@ class Model(Struct, dict=True):
             self.is_new_meter(one.old_sensor, earlier, min(later, one.at_time_unix_nano - 1)) for one in links
         )
 
-    def roll_up(self, sensor: str, figure: str, width: int, tick: int) -> Readings:
+    def roll_up(self, sensor: str, statistic: str, width: int, tick: int) -> Readings:
         """Return the windows of a roll-up. tick: a number that divides all times of corrections."""
         return {
-            begin: FIGURES[figure](values)
+            begin: STATISTICS[statistic](values)
             for begin, values in by_window(self.readings(sensor, with_dropped=True), width).items()
             if begin >= self.dropped_before or self._survives(sensor, range(begin, begin + width, tick))
         }

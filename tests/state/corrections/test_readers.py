@@ -42,7 +42,7 @@ from raftberry.internal.v1.backup_pb2 import BackupHeader
 from tests.api.harness import Api, serving
 from tests.memory_node import memory_node
 from tests.state.corrections.changes import continues, convert, new_meter, strike, within
-from tests.state.corrections.model import FIGURES, Model, Readings, by_window
+from tests.state.corrections.model import STATISTICS, Model, Readings, by_window
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.tsdb.query.plain_meter import steps_of
 from tests.web.web_port import client, get
@@ -52,7 +52,7 @@ WIDTH = 10 * TICK
 END = 120 * TICK
 NUMBERS = "abcd"
 TEXTS = "tu"
-AGGREGATES = FIGURES | {"sum": sum, "first": lambda values: values[0], "last": lambda values: values[-1]}
+AGGREGATES = STATISTICS | {"sum": sum, "first": lambda values: values[0], "last": lambda values: values[-1]}
 
 
 def random_readings(rng: random.Random, sensor: str) -> Readings:
@@ -171,9 +171,9 @@ async def check_grpc(api: Api, model: Model, rng: random.Random) -> None:
 
 
 async def check_roll_ups(api: Api, model: Model) -> None:
-    for figure in FIGURES:
-        metric = f"m@10s.{figure}"
-        expected = {sensor: model.roll_up(sensor, figure, WIDTH, TICK) for sensor in NUMBERS}
+    for statistic in STATISTICS:
+        metric = f"m@10s.{statistic}"
+        expected = {sensor: model.roll_up(sensor, statistic, WIDTH, TICK) for sensor in NUMBERS}
         found = await grpc(api, metric=metric)
         assert {sensor: dict(found.get(sensor, ())) for sensor in NUMBERS} == {
             sensor: pytest.approx(windows) for sensor, windows in expected.items()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
 from appliance.names.origins import FieldType, Origin
-from appliance.names.roll_ups import STDDEV_FIGURE, roll_up_metric
+from appliance.names.roll_ups import STDDEV_STATISTIC, roll_up_metric
 from appliance.names.twins import twin_of
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.forward.table import id_of_name
@@ -97,7 +97,7 @@ def retention_round(node, sensor):
     drops = [Operation(drop_readings={"series": [drop]})]
     if node.state.retention.droppable_before(series) > series.last_time or not known.roll_ups:
         return policies * 3 + drops * 10
-    values = dict.fromkeys(("min", "max", *one((), (), (STDDEV_FIGURE,))), one(1.0, 4.0, 6.0, 9.0))
+    values = dict.fromkeys(("min", "max", *one((), (), (STDDEV_STATISTIC,))), one(1.0, 4.0, 6.0, 9.0))
     rolled = name | {
         "width_nano": MINUTE,
         "mark_index": series.roll_up.marked_index if series.roll_up else 0,
@@ -105,8 +105,8 @@ def retention_round(node, sensor):
         "columns": [
             columns([window], [3], sensor, "m@1m.count", value_type=ValueType.INTEGER),
             *(
-                columns([window], [value], sensor, roll_up_metric("m", MINUTE, figure))
-                for figure, value in values.items()
+                columns([window], [value], sensor, roll_up_metric("m", MINUTE, statistic))
+                for statistic, value in values.items()
             ),
         ],
     }
@@ -123,8 +123,10 @@ def _imported_windows(node, sensor, width_ns):
     one = node.one
     first = one(NOW - DAY, NOW - HOUR, node.unix_ns - MINUTE, node.unix_ns)
     readings = [
-        Reading(sensor, roll_up_metric("m", width_ns, figure), (first // width_ns - back) * width_ns, value)
-        for figure, value in (("min", 1.0), ("max", 2.0), ("count", 3))
+        Reading(
+            sensor, roll_up_metric("m", width_ns, statistic), (first // width_ns - back) * width_ns, value
+        )
+        for statistic, value in (("min", 1.0), ("max", 2.0), ("count", 3))
         for back in (1, 0)
     ]
     if one(True, False):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from appliance import features
 from appliance.model import ValueType
-from appliance.names.roll_ups import END_FIGURES, roll_up_metric
+from appliance.names.roll_ups import END_STATISTICS, roll_up_metric
 from appliance.names.twins import device_twin, twin_of, without_device
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.corrections import add_correction
@@ -77,8 +77,8 @@ def _round_with_ends(node, sensor, value_type=ValueType.FLOAT):
         has_ends = node.state.feature_level >= features.V0_10 and node.one(True, True, True, False)
         # The first column has the counts.
         del rolled.columns[1:]
-        for figure in ("min", "max", *(END_FIGURES if has_ends else ())):
-            metric = roll_up_metric("m", MINUTE, figure)
+        for statistic in ("min", "max", *(END_STATISTICS if has_ends else ())):
+            metric = roll_up_metric("m", MINUTE, statistic)
             rolled.columns.append(columns([window], [node.one(1, 9)], sensor, metric, value_type=value_type))
     return rounds
 
@@ -86,7 +86,7 @@ def _round_with_ends(node, sensor, value_type=ValueType.FLOAT):
 def first_and_last(node):
     """Return computed and forwarded ends of windows, and so many of them that they fill their allowance."""
     one, sensor = node.one, node.one("a", "b")
-    metric = roll_up_metric("m", MINUTE, one(*END_FIGURES))
+    metric = roll_up_metric("m", MINUTE, one(*END_STATISTICS))
     imported = [Reading(sensor, metric, NOW - one(1, 2, 90) * MINUTE, 2.0)]
     many = [
         Reading("z", roll_up_metric(f"m{n}", MINUTE, "last"), NOW, 1.0) for n in range(one(150, 170, 190))

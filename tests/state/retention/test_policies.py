@@ -14,7 +14,7 @@ from appliance import errors, features
 from appliance.names import glob_index
 from appliance.names.globs import matcher
 from appliance.names.policies import UNCACHED_STEPS_MAX, Policy, RollUp
-from appliance.names.roll_ups import ROLL_UP_FIGURES, roll_up_metric, rolled_from
+from appliance.names.roll_ups import ROLL_UP_STATISTICS, roll_up_metric, rolled_from
 from appliance.state import StateOptions
 from appliance.state.retention.policies import (
     PolicyTable,
@@ -290,7 +290,7 @@ def test_late_readings_make_a_dropped_window_due_only_if_the_leader_keeps_its_ro
 def test_roll_ups_that_find_no_capacity_are_refused_whole() -> None:
     node = Cluster(StateOptions(series_max=1))
     node.commit(set_policy(POLICY), write([1], [1.0], "greenhouse", "t"))
-    node.commit(*(write([0], [1.0], "other", f"t@1m.{figure}") for figure in ROLL_UP_FIGURES))
+    node.commit(*(write([0], [1.0], "other", f"t@1m.{statistic}") for statistic in ROLL_UP_STATISTICS))
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index
     assert isinstance(node.refusal(rolled(node, mark, MINUTE, {0: 1.0})), errors.Overloaded)
     assert waiting_from(node) == 0

@@ -6,7 +6,7 @@ import pytest
 
 from appliance import features, limits
 from appliance.names.policies import Policy, RollUp
-from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.names.roll_ups import ROLL_UP_STATISTICS
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, set_series, write_readings
 from appliance.state.retention import policy_forecast
@@ -29,21 +29,21 @@ def refusal(node: Cluster, *metrics: str) -> str:
     )
 
 
-def figures(*names: str) -> list[str]:
-    return [f"{name}.{figure}" for name in names for figure in ROLL_UP_FIGURES]
+def statistics(*names: str) -> list[str]:
+    return [f"{name}.{statistic}" for name in names for statistic in ROLL_UP_STATISTICS]
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_all_series_can_have_a_roll_up_of_one_width_and_no_more(is_restarted: bool) -> None:
     node = make_node(2)
-    assert not refusal(node, "a", *figures("a@1m"))
+    assert not refusal(node, "a", *statistics("a@1m"))
     if is_restarted:
         node.reopen()
     assert not refusal(node, "b")
     assert "there are 2 series (limit 2, besides 4 of roll-ups) and this would add 1" in refusal(node, "c")
     assert refusal(node, "c@home.mean")
-    assert refusal(node, *figures("b@1m"), "b@1h.min")
-    assert not refusal(node, *figures("b@1m"))
+    assert refusal(node, *statistics("b@1m"), "b@1h.min")
+    assert not refusal(node, *statistics("b@1m"))
     assert refusal(node, "b@1h.min")
     assert node.apply(set_series("s", "b@1h.min", unit="C", labels={})).results[0].error
     assert node.state.series_count == 10
@@ -52,7 +52,7 @@ def test_all_series_can_have_a_roll_up_of_one_width_and_no_more(is_restarted: bo
 def test_first_and_last_values_take_no_room_from_other_series() -> None:
     node = make_node(4)
     ends = [f"{name}@1m-{end}.mean" for name in "abcd" for end in ("First", "Last")]
-    assert not refusal(node, "a", "b", "c", *figures("a@1m", "b@1m", "c@1m", "d@1m"), *ends)
+    assert not refusal(node, "a", "b", "c", *statistics("a@1m", "b@1m", "c@1m", "d@1m"), *ends)
     assert not refusal(node, "d")
     assert not refusal(node, "a@1h-First.mean", "a@1h-Last.mean")
     assert refusal(node, "b@1h-Last.mean")
@@ -69,7 +69,7 @@ def test_the_previous_level_takes_first_and_last_for_time_zones() -> None:
 
 def test_roll_ups_beyond_the_allowance_count_like_other_series() -> None:
     node = make_node(2)
-    assert not refusal(node, "a", *figures("a@1m", "a@1h"), "a@1d.min")
+    assert not refusal(node, "a", *statistics("a@1m", "a@1h"), "a@1d.min")
     assert refusal(node, "b")
     node.apply(delete_series("s", "a@1m.*"))
     assert not refusal(node, "b")

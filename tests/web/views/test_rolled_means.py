@@ -6,7 +6,7 @@ import pytest
 
 from appliance.errors import SeriesLimitReached
 from appliance.names.policies import Policy, RollUp
-from appliance.names.roll_ups import METER_FIGURES, ROLL_UP_FIGURES, roll_up_metric
+from appliance.names.roll_ups import METER_STATISTICS, ROLL_UP_STATISTICS, roll_up_metric
 from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.limit import SeriesLimit
@@ -55,10 +55,10 @@ def test_increases_have_an_allowance_of_their_own() -> None:
         [
             key_of(sensor, f"gas{end}")
             for sensor in "ab"
-            for end in ("", *(f"@1h.{statistic}" for statistic in ROLL_UP_FIGURES))
+            for end in ("", *(f"@1h.{statistic}" for statistic in ROLL_UP_STATISTICS))
         ]
     )
-    metrics = [roll_up_metric("gas", HOUR * MS, statistic) for statistic in METER_FIGURES]
+    metrics = [roll_up_metric("gas", HOUR * MS, statistic) for statistic in METER_STATISTICS]
     keys = [key_of(sensor, metric) for sensor in "abc" for metric in metrics]
     limit.check(keys[:4])
     limit.add(keys[:4])

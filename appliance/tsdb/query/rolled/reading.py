@@ -16,7 +16,7 @@ import numpy as np
 from msgspec import Struct
 
 from appliance.model import FLOAT_TYPE
-from appliance.names.roll_ups import END_FIGURES, STDDEV_FIGURE, CalendarWidth, usual_ns
+from appliance.names.roll_ups import END_STATISTICS, STDDEV_STATISTIC, CalendarWidth, usual_ns
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times, Values, find, value_dtype, without_nan
@@ -42,7 +42,7 @@ WINDOWS_AT_ONCE: Final = 16_384
 """The windows that are examined together. With their stand-ins, they take about 5 MB."""
 
 _EXTREMES: Final[dict[str, np.ufunc]] = {"min": np.minimum, "max": np.maximum}
-_OF_ONE_READING: Final = (*END_FIGURES, *_EXTREMES)
+_OF_ONE_READING: Final = (*END_STATISTICS, *_EXTREMES)
 
 
 class _Request(Struct, frozen=True):
@@ -69,7 +69,7 @@ class _Request(Struct, frozen=True):
     @property
     def is_for_ends(self) -> bool:
         """Whether it asks for an exact first or last value."""
-        return not self.is_chart and any(name in self.statistics for name in END_FIGURES)
+        return not self.is_chart and any(name in self.statistics for name in END_STATISTICS)
 
 
 class _Remains(NamedTuple):
@@ -369,7 +369,7 @@ class RolledRead:
         read = SummarizedRead(
             readings.view,
             readings.store,
-            in_one_window(request.grid, first, with_deviations=STDDEV_FIGURE in request.statistics),
+            in_one_window(request.grid, first, with_deviations=STDDEV_STATISTIC in request.statistics),
             check=readings.check,
             at_once=readings.at_once,
             as_floats=self.value_type is FLOAT_TYPE,
@@ -588,8 +588,8 @@ class RolledRead:
                 "float_sum": sums,
                 "integer_sum": np.rint(sums).astype(np.int64),
             }
-            if STDDEV_FIGURE in columns:
-                fields |= {"mean_offset": means - least, "squares": columns[STDDEV_FIGURE] ** 2 * counts}
+            if STDDEV_STATISTIC in columns:
+                fields |= {"mean_offset": means - least, "squares": columns[STDDEV_STATISTIC] ** 2 * counts}
         return Summaries._make(fields.get(name, zeros) for name in Summaries._fields)
 
 

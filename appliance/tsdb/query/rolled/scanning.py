@@ -12,7 +12,7 @@ import numpy as np
 from msgspec import Struct, field
 
 from appliance.model import FLOAT_TYPE
-from appliance.names.roll_ups import END_FIGURES, STDDEV_FIGURE, roll_up_metric, usual_ns
+from appliance.names.roll_ups import END_STATISTICS, STDDEV_STATISTIC, roll_up_metric, usual_ns
 from appliance.names.suffixes import base_of
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import Span
@@ -41,7 +41,7 @@ _STORED: Final[dict[Statistic, str]] = {
     "sum": "mean",
     "count": "mean",
     "mean_offset": "mean",
-    "squares": STDDEV_FIGURE,
+    "squares": STDDEV_STATISTIC,
     "first": "first",
     "last": "last",
 }
@@ -157,7 +157,7 @@ class ScanRollUps:
     ) -> Iterator[Summarized]:
         """Yield a span of a series for the statistics `wanted`, and record what they lack."""
         stored = {_STORED[name] for name in wanted if name in _STORED}
-        is_end = not stored.isdisjoint(END_FIGURES)
+        is_end = not stored.isdisjoint(END_STATISTICS)
         # Grafana chooses the windows, and shows no warning about those that are left out.
         cut_windows = CutWindows.AT_MIDDLE if grid.has_steps and not is_end else CutWindows.MISSING
         sources = self._sources(position)
