@@ -31,7 +31,7 @@ from appliance.tsdb.encoding.columns import FLOAT_WHOLE_MAX, Columns, Times, Val
 from appliance.tsdb.query.pieces import Indexes, Piece, changes
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.summaries.reading import Summarized
-from appliance.tsdb.query.summaries.stand_ins import Weights, weighted, window_deviations
+from appliance.tsdb.query.summaries.synthetic import Weights, weighted, window_deviations
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
 PERCENTILE_READINGS_MAX: Final = 4_000_000

@@ -39,7 +39,7 @@ COMPARED_WINDOWS: Final = 16_384
 SAMPLED_EDGES: Final = 4
 """The consecutive edges of a query's windows that show whether it cuts a roll-up. Two months may begin on a Monday."""
 
-StandIns = Callable[[Part, int, int], Iterator[Columns]]
+Synthesizer = Callable[[Part, int, int], Iterator[Columns]]
 """Yields made-up readings for a part, at least those with first <= time <= last."""
 
 
@@ -209,8 +209,8 @@ class History:
         if first <= last:
             yield None, first, last
 
-    def joined(self, stand_ins: StandIns) -> SeriesReader:
-        """Return a reader of the whole history: real readings, and those that `stand_ins` makes up for the parts."""
+    def joined(self, synthesize: Synthesizer) -> SeriesReader:
+        """Return a reader of the whole history: real readings, and those that `synthesize` makes up for the parts."""
         view = self.readings.view
         if not self.parts:
             return self.readings
@@ -222,7 +222,7 @@ class History:
                 value_type=value_type,
                 first_time=min(view.first_time, self.parts[0].start),
                 last_time=max(view.last_time, min(self.parts[-1].end, TIME_MAX)),
-                corrected=_Joined(self, stand_ins, value_type),
+                corrected=_Joined(self, synthesize, value_type),
             )
         )
 
@@ -230,12 +230,12 @@ class History:
 class _Joined:
     """Reads real and made-up readings as one series. It implements `Corrected` of series/view.py."""
 
-    def __init__(self, history: History, stand_ins: StandIns, value_type: ValueType) -> None:
+    def __init__(self, history: History, synthesize: Synthesizer, value_type: ValueType) -> None:
         view = history.readings.view
         self.series_refs = [view.series_ref]
         self.new_meters = view.corrected.new_meters if view.corrected else ()
         self._history = history
-        self._stand_ins = stand_ins
+        self._synthesize = synthesize
         self._dtype = value_dtype(value_type)
 
     def read(self, read_stored: ReadStored, first: int, last: int) -> Iterator[Columns]:
@@ -243,7 +243,7 @@ class _Joined:
             pieces: Iterator[Columns]
             if part:
                 pieces = (
-                    clip(piece, low, high) for piece in self._stand_ins(part, low, high) if len(piece.times)
+                    clip(piece, low, high) for piece in self._synthesize(part, low, high) if len(piece.times)
                 )
             else:
                 pieces = read_stored(self._history.readings.view, first=low, last=high)
@@ -264,7 +264,7 @@ def _corrected(sources: Sources) -> CorrectedReadings:
 def _needed_from(part: Part, preferred: Sequence[Part], readings: SeriesReader | None) -> int:
     """Return the start of a part's first window that has more than the finer sources, or else the part's end.
 
-    A roll-up takes over with a whole window, because the stand-ins of a window lie at its beginning.
+    A roll-up takes over with a whole window, because the synthetic readings of a window lie at its beginning.
     """
     windows = part.roll_up.windows
     since = max(windows.begin_of(part.start), TIME_MIN)

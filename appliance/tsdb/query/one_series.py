@@ -56,7 +56,7 @@ from appliance.tsdb.query.spec import (
     SeriesKind,
 )
 from appliance.tsdb.query.steps import Spreader
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.totals import Totals
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 from appliance.util.cached_property import cached_property
@@ -300,8 +300,8 @@ class SeriesQuery:
             )
 
         def changes(low: int, high: int) -> Iterator[Columns]:
-            pieces = readings.summarized(low, high, stand_ins.OF_ONE_VALUE)
-            return (_ends_of_runs(stand_ins.ends(piece)) for piece in pieces)
+            pieces = readings.summarized(low, high, synthetic.OF_ONE_VALUE)
+            return (_ends_of_runs(synthetic.ends(piece)) for piece in pieces)
 
         return backwards(changes, first, last, mean_distance(readings.view))
 
@@ -479,7 +479,7 @@ class SeriesQuery:
         )
         is_levelled = earlier is not None and bool(self._new_meters)
         if FROM_SUMMARIES.issuperset(aggregations) and not is_levelled:
-            use = stand_ins.in_one_window(self.grid, first, with_deviations=aggregator.needs_deviations)
+            use = synthetic.in_one_window(self.grid, first, with_deviations=aggregator.needs_deviations)
             summarized = readings.summarized(first, last, use)
             return aggregator.run_summarized(readings.checked(readings.evenly(summarized)))
         pieces = readings.between(first, last)

@@ -37,7 +37,7 @@ from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import SeriesKind
 from appliance.tsdb.query.summaries.conditions import Condition, Extremes, Skips
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead, Use
-from appliance.tsdb.query.summaries.stand_ins import in_one_window, weighted
+from appliance.tsdb.query.summaries.synthetic import in_one_window, weighted
 from appliance.tsdb.query.window_means import WindowMeans, Windows, read_window_means
 from appliance.tsdb.query.window_statistics import Statistic, Statistics, StatisticsTable
 from appliance.tsdb.query.windows import Numbering, WindowGrid
@@ -546,7 +546,7 @@ def _pruned(readings: Columns, skips: Skips) -> Columns:
 
 
 def _add_summarized(table: StatisticsTable, position: int, pieces: Iterator[Summarized]) -> None:
-    """Add a series' readings without NaN, and the stand-ins for its summaries."""
+    """Add a series' readings without NaN, and the synthetic readings for its summaries."""
     for summarized in pieces:
         readings, weights = weighted(summarized, with_deviations=table.needs_deviations)
         if count := len(readings.times):

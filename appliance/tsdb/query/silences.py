@@ -29,7 +29,7 @@ from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.plain_means import PlainMeans, can_judge
 from appliance.tsdb.query.rolled.parts import Part
 from appliance.tsdb.query.series_reader import SeriesReader, Usable, all_of
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Summarized, Use
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -47,7 +47,7 @@ def _after_previous(
     return chain([readings.last_before(first, 1, usable)], map(usable, even))
 
 
-def _with_stand_ins(
+def _with_synthetic(
     readings: SeriesReader,
     first: int,
     last: int,
@@ -55,20 +55,20 @@ def _with_stand_ins(
     interval_ns_max: int,
     accepts: Callable[[Summaries], Mask],
 ) -> Iterator[Columns]:
-    """Return the readings of first..last, with stand-ins for summaries that have the same integral in each window.
+    """Return the readings of first..last, with synthetic ones for summaries, of the same integral in each window.
 
     interval_ns_max: the longest interval that the caller's rule never takes for a silence or a pause.
     accepts: says which rows that rule allows otherwise.
     """
-    in_window = stand_ins.in_one_window(grid, first)
+    in_window = synthetic.in_one_window(grid, first)
 
     def applies(rows: Summaries) -> Mask:
         # The value that holds at `first` is reported, so it must be a real one.
         is_inside: Mask = (rows.begin > first) & in_window.applies(rows)
-        return is_inside & stand_ins.can_hold(rows, interval_ns_max) & accepts(rows)
+        return is_inside & synthetic.can_hold(rows, interval_ns_max) & accepts(rows)
 
-    use = Use(applies, min(in_window.length_ns_max, stand_ins.HELD_STAND_INS_MAX * interval_ns_max))
-    return (stand_ins.held(piece, interval_ns_max) for piece in readings.summarized(first, last, use))
+    use = Use(applies, min(in_window.length_ns_max, synthetic.HELD_READINGS_MAX * interval_ns_max))
+    return (synthetic.held(piece, interval_ns_max) for piece in readings.summarized(first, last, use))
 
 
 def _of_signal(
@@ -79,24 +79,24 @@ def _of_signal(
     bursts: BurstEnds,
     plain: PlainMeans | None,
 ) -> Iterator[Columns]:
-    """Return the readings or stand-ins whose values hold within first..last, and show them to both observers."""
+    """Return the real or synthetic readings whose values hold within first..last, and show them to both observers."""
     before = readings.last_before(first, BURST_INTERVALS + 1)
     bursts.noted(Summarized(before))
     pieces = readings.summarized(first, last, use) if use else map(Summarized, readings.between(first, last))
     pieces = plain.watching(before, readings.evenly(pieces)) if plain else readings.evenly(pieces)
-    held = (stand_ins.held_in_bursts(bursts.noted(piece), TICK_NS) for piece in pieces)
+    held = (synthetic.held_in_bursts(bursts.noted(piece), TICK_NS) for piece in pieces)
     previous = Columns(before.times[-1:], before.values[-1:])
     return chain([previous], readings.checked(rechunk(held, readings.at_once)))
 
 
 def _use_of_signal(first: int, grid: WindowGrid, lines: ReportingIntervals) -> Use:
-    """Return the use of the rows that `_with_stand_ins` would take, and of those with several bursts."""
-    in_window = stand_ins.in_one_window(grid, first)
+    """Return the use of the rows that `_with_synthetic` would take, and of those with several bursts."""
+    in_window = synthetic.in_one_window(grid, first)
 
     def applies(rows: Summaries) -> Mask:
         is_usable: Mask = (rows.begin > first) & in_window.applies(rows) & ~may_hide_pause(rows)
         is_usable &= can_judge(rows)
-        return is_usable & stand_ins.can_hold_in_bursts(rows, TICK_NS) & lines.have_no_outage(rows)
+        return is_usable & synthetic.can_hold_in_bursts(rows, TICK_NS) & lines.have_no_outage(rows)
 
     return Use(applies, min(in_window.length_ns_max, DAY_NS), needs_interval_before=True)
 
@@ -140,10 +140,10 @@ def held_through(
     """Yield the readings whose values hold within first..last, without NaN. Add a HELD caveat for each silence.
 
     until: the end of the interval after the series' last reading. grid: the windows that the caller integrates over.
-    Within them, readings may be stand-ins for summaries.
+    Within them, synthetic readings may replace summaries.
     """
     find = PowerSilences(readings).among
-    pieces = _with_stand_ins(readings, first, last, grid, PAUSE_NS - 1, _has_no_partial_nan)
+    pieces = _with_synthetic(readings, first, last, grid, PAUSE_NS - 1, _has_no_partial_nan)
     pieces = _after_previous(readings, first, pieces, without_nan)
     for edges, values in _intervals(pieces, readings, last, until):
         doubts = held_too_long(edges[:-1], edges[1:], values) if is_power else np.zeros(len(values))
@@ -189,7 +189,7 @@ def held_until_silent(
     else:
         interval_ns_max = PAUSE_NS - 1 if is_power else TICK_NS
         is_online = partial(stays_online, readings)
-        pieces = _with_stand_ins(
+        pieces = _with_synthetic(
             readings, first, last, grid, HELD_NS if outages else interval_ns_max, is_online
         )
         pieces = _after_previous(readings, first, pieces, all_of)

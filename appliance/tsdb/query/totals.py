@@ -56,8 +56,8 @@ class Totals:
         self._has_rows = has_rows
         self._history = history
         self._kind = kind
-        stand_ins = _means_as_readings if kind is MeterKind.NET else _extremes_as_readings
-        self._readings = history.joined(stand_ins)
+        synthesize = _means_as_readings if kind is MeterKind.NET else _extremes_as_readings
+        self._readings = history.joined(synthesize)
         starts = {part.start for part in history.parts}
         # The times at which real readings follow those made up from roll-ups.
         self._seams = [part.end for part in history.parts if part.end not in starts and part.end <= TIME_MAX]
@@ -75,7 +75,7 @@ class Totals:
         for part, low, high in self._history.spans(first, last):
             if part is None:
                 if self._kind is not MeterKind.AMOUNT:
-                    self._note_stand_ins(low, high, caveats)
+                    self._note_synthetic(low, high, caveats)
                 yield from self._of_readings(low, high, spreader, caveats)
                 continue
             stored = StoredIncreases(part, self._kind, self._meter_edges[1:-1])
@@ -119,7 +119,7 @@ class Totals:
                 return steps.begins.item(at), at in skips
         return int(self._readings.last_before(time + 1, 1, only_finite, since).times.min(initial=time)), False
 
-    def _note_stand_ins(self, first: int, last: int, caveats: Caveats) -> None:
+    def _note_synthetic(self, first: int, last: int, caveats: Caveats) -> None:
         """Add ESTIMATED caveats for the steps at both ends of a span of readings that begin or end in a roll-up."""
         parts, readings = self._history.parts, self._history.readings
         for end in [part.end for part in parts if part.end <= first][-1:]:

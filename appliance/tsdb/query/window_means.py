@@ -30,7 +30,7 @@ from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.silences import held_until_silent
 from appliance.tsdb.query.spec import Aggregation, SeriesKind
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Summarized
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
@@ -126,7 +126,7 @@ class _Series:
     def alone(self) -> WindowMeans:
         """Read the series: as readings if they are few, and otherwise by its summaries."""
         readings, windows = self._readings, self._windows
-        use = stand_ins.in_one_window(self._grid, windows.start)
+        use = synthetic.in_one_window(self._grid, windows.start)
         pieces = readings.checked(readings.evenly(readings.summarized(windows.start, windows.last, use)))
         leading = next(pieces, None)
         if leading is None:

@@ -20,7 +20,7 @@ from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.deviations import Deviations, pooled
 from appliance.tsdb.encoding.columns import Times, Values
 from appliance.tsdb.query.pieces import Indexes, Piece, changes, run_lengths
-from appliance.tsdb.query.summaries.stand_ins import Weights, window_deviations
+from appliance.tsdb.query.summaries.synthetic import Weights, window_deviations
 from appliance.tsdb.query.windows import Numbering
 
 Statistic = Literal[

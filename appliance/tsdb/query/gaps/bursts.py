@@ -124,7 +124,7 @@ class BurstEnds:
     def among(self, edges: Times) -> Indexes:
         """Return the indexes of the intervals that follow a burst. Each call continues where the one before ended.
 
-        edges: rising times of the pieces so far, or of their stand-ins. The last may lie after the read.
+        edges: rising times of the pieces so far, or of their synthetic readings. The last may lie after the read.
         """
         if edges[-1] > self._newest[0][0]:
             self._note(edges[-1:], None)

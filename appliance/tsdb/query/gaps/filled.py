@@ -16,7 +16,7 @@ from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Columns, Times
 from appliance.tsdb.format.summaries import Integers, Mask
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries.stand_ins import in_one_window
+from appliance.tsdb.query.summaries.synthetic import in_one_window
 from appliance.tsdb.query.windows import WindowGrid
 
 MARGIN_NS_MAX: Final = 7 * DAY_NS

@@ -15,7 +15,7 @@ from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.format.summaries import Floats, Mask, Summaries
 from appliance.tsdb.query.iterator import overlapping
 from appliance.tsdb.query.pieces import Indexes
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Summarized
 
 TICK_NS: Final = 60 * SECOND_NS
@@ -54,7 +54,7 @@ def sample_intervals(
             minutes = rows.end // TICK_NS - rows.begin // TICK_NS
             rows = rows.part(minutes > 0)
             long_rows.append((rows.begin, estimate(rows), minutes[minutes > 0]))
-        return stand_ins.ends(piece)
+        return synthetic.ends(piece)
 
     sample = _across_ticks(map(ends, pieces))
     counts = np.ones(len(sample.begins), np.intp)

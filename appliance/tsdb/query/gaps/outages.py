@@ -20,7 +20,7 @@ from appliance.tsdb.format.summaries import Lengths
 from appliance.tsdb.query.gaps.intervals import OUTAGE_FACTOR
 from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Summarized, Use
 
 SAMPLE_READINGS: Final = 1_000
@@ -61,19 +61,19 @@ def state_outages(readings: SeriesReader, first: int, last: int, until: int) -> 
     if not len(closing.times):
         closing = Columns(np.array([until]), np.zeros(1, recent.values.dtype))
     pieces = readings.evenly(readings.summarized(first, last, Use(lambda rows: rows.longest_ns <= HELD_NS)))
-    has_stand_ins = False
+    has_synthetic = False
     for piece in readings.checked(chain(pieces, [Summarized(closing)])):
-        joined = concatenate([recent, stand_ins.ends(piece)])
+        joined = concatenate([recent, synthetic.ends(piece)])
         times, values = joined.times, joined.values
         lengths = np.diff(times).view(np.uint64)
         # The last reading may be dated after `until`.
         lengths[times[1:] < times[:-1]] = 0
         lengths[: max(len(recent.times) - 1, 0)] = 0
         if rows := piece.rows:
-            has_stand_ins = True
+            has_synthetic = True
             lengths[times.searchsorted(rows.begin[rows.begin < rows.end])] = 0
         for index in readings.checked(iter(_unusual_pauses(lengths).tolist())):
-            if has_stand_ins:
+            if has_synthetic:
                 sample = readings.last_before(times.item(index) + 1, SAMPLE_READINGS)
             else:
                 sample = _newest(times[: index + 1], values[: index + 1])

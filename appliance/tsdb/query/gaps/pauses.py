@@ -24,7 +24,7 @@ from appliance.tsdb.query.gaps.intervals import (
     sample_intervals,
 )
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Use
 
 WEEK_NS: Final = 7 * DAY_NS
@@ -232,9 +232,9 @@ def absence_edges(readings: SeriesReader, first: int, last: int, words: tuple[fl
     def are_absent(values: Values) -> Mask:
         return np.isin(values, words) if words else np.isnan(values)
 
-    use = stand_ins.OF_ONE_VALUE if words else Use(_hide_no_run_of_nan)
+    use = synthetic.OF_ONE_VALUE if words else Use(_hide_no_run_of_nan)
     edges, was_absent = [np.empty(0, np.int64)], False
-    for piece in map(stand_ins.ends, readings.summarized(first, last, use)):
+    for piece in map(synthetic.ends, readings.summarized(first, last, use)):
         is_absent = are_absent(piece.values)
         edges.append(piece.times[np.diff(is_absent, prepend=was_absent)])
         was_absent = is_absent.item(-1)

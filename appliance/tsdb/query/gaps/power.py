@@ -26,7 +26,7 @@ from appliance.tsdb.format.summaries import Floats, Mask, Summaries
 from appliance.tsdb.query.iterator import overlapping
 from appliance.tsdb.query.pieces import Indexes
 from appliance.tsdb.query.series_reader import SeriesReader
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Use
 
 SILENCE_NS: Final = 12 * HOUR_NS
@@ -93,7 +93,7 @@ class PowerSilences:
         found = None
         short_rows = Use(lambda rows: rows.lengths_ns < PAUSE_NS, PAUSE_NS)
         pieces = self._readings.summarized(time - within_ns - PAUSE_NS, time, short_rows)
-        for times, _ in overlapping(map(stand_ins.ends, pieces)):
+        for times, _ in overlapping(map(synthetic.ends, pieces)):
             ends = times[1:][np.diff(times) >= PAUSE_NS]
             if len(ends):
                 found = ends.item(-1)

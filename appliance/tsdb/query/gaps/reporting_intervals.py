@@ -25,7 +25,7 @@ from appliance.tsdb.query.gaps.intervals import IDLE_SHARE, TICK_NS, limit_after
 from appliance.tsdb.query.iterator import mean_distance
 from appliance.tsdb.query.pieces import Indexes, changes, run_lengths
 from appliance.tsdb.query.series_reader import SeriesReader, only_finite
-from appliance.tsdb.query.summaries import stand_ins
+from appliance.tsdb.query.summaries import synthetic
 from appliance.tsdb.query.summaries.reading import Summarized, Use
 from appliance.tsdb.query.windows import WindowGrid
 
@@ -145,7 +145,7 @@ class ReportingIntervals:
 
     def _use(self) -> Use:
         """Return the use of the summaries that have no interval to sample, or may be estimated."""
-        in_one_tick = stand_ins.in_one_window(WindowGrid(TICK_NS), 0)
+        in_one_tick = synthetic.in_one_window(WindowGrid(TICK_NS), 0)
         if self._is_exact:
             return in_one_tick
         return Use(lambda rows: in_one_tick.applies(rows) | have_bursts(rows), DAY_NS)

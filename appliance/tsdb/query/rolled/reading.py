@@ -34,12 +34,12 @@ from appliance.tsdb.query.series_reader import SeriesReader
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.summaries.conditions import Condition, Extremes
 from appliance.tsdb.query.summaries.reading import Summarized, SummarizedRead
-from appliance.tsdb.query.summaries.stand_ins import in_one_window, weighted
+from appliance.tsdb.query.summaries.synthetic import in_one_window, weighted
 from appliance.tsdb.query.windows import WindowGrid
 from appliance.util.cached_property import cached_property
 
 WINDOWS_AT_ONCE: Final = 16_384
-"""The windows that are examined together. With their stand-ins, they take about 5 MB."""
+"""The windows that are examined together. With their synthetic readings, they take about 5 MB."""
 
 _EXTREMES: Final[dict[str, np.ufunc]] = {"min": np.minimum, "max": np.maximum}
 _OF_ONE_READING: Final = (*END_STATISTICS, *_EXTREMES)

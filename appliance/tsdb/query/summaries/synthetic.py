@@ -1,8 +1,8 @@
-"""Turns summaries into a few readings that *stand in* for theirs, so that the code above needs no second way.
+"""Turns summaries into a few synthetic readings in place of theirs, so that the code above needs no second way.
 
-Each use is a pair: a test of which rows it can take, and the stand-ins that give it the same answer.
+Each use is a pair: a test of which rows it can take, and the synthetic readings that give it the same answer.
 
-    use                          takes rows that                    stand-ins
+    use                          takes rows that                    synthetic readings
     aggregates                   lie in one window                  first, extremes and last, with weights
     time-weighted aggregates     lie in one window, without a pause the row's mean, then its last reading
     changes, reporting intervals have one value, or one minute      the first and the last reading
@@ -24,8 +24,8 @@ from appliance.tsdb.head_parts import ranges
 from appliance.tsdb.query.summaries.reading import Summarized, Use
 from appliance.tsdb.query.windows import Numbering, WindowGrid
 
-HELD_STAND_INS_MAX: Final = 64
-"""The most stand-ins for the mean of one row. It bounds their memory; a longer row is decoded."""
+HELD_READINGS_MAX: Final = 64
+"""The most synthetic readings for the mean of one row. It bounds their memory; a longer row is decoded."""
 
 
 class Weights(NamedTuple):
@@ -103,7 +103,7 @@ def window_deviations(values: Values, weights: Weights | None, begins: NDArray[n
 def can_hold(rows: Summaries, interval_ns_max: int) -> Mask:
     """Return which rows `held` can take: those with no longer interval, and with a mean."""
     is_steady = (rows.longest_ns <= interval_ns_max) & (
-        rows.lengths_ns <= HELD_STAND_INS_MAX * interval_ns_max
+        rows.lengths_ns <= HELD_READINGS_MAX * interval_ns_max
     )
     can: Mask = is_steady & np.isfinite(rows.area)
     return can
@@ -111,7 +111,7 @@ def can_hold(rows: Summaries, interval_ns_max: int) -> Mask:
 
 def can_hold_in_bursts(rows: Summaries, interval_ns_max: int) -> Mask:
     """Return which rows `held_in_bursts` can take, if they have no silence."""
-    is_short = rows.lengths_ns - rows.pause_ns <= HELD_STAND_INS_MAX * interval_ns_max
+    is_short = rows.lengths_ns - rows.pause_ns <= HELD_READINGS_MAX * interval_ns_max
     can: Mask = is_short & np.isfinite(rows.area)
     return can
 
@@ -187,10 +187,10 @@ def _in_turn(leading: NDArray[Any], *others: NDArray[Any] | float) -> NDArray[An
 
 
 class _Merge:
-    """Puts the stand-ins of rows between readings, in order of time."""
+    """Puts the synthetic readings of rows between readings, in order of time."""
 
     def __init__(self, times: Times, begins: Times, counts: Integers) -> None:
-        """Find the places. times: of the readings. begins: of the rows. counts: the stand-ins of each row."""
+        """Find the places. times: of the readings. begins: of the rows. counts: the synthetic readings of each row."""
         self._is_reading: Mask | None = None
         if len(times):
             places = ranges(times.searchsorted(begins) + counts.cumsum() - counts, counts)
@@ -198,18 +198,18 @@ class _Merge:
             self._is_reading[places] = False
             self._places = places
 
-    def columns(self, of_readings: NDArray[Any], of_stand_ins: NDArray[Any]) -> NDArray[Any]:
+    def columns(self, of_readings: NDArray[Any], of_synthetic: NDArray[Any]) -> NDArray[Any]:
         if self._is_reading is None:
-            return of_stand_ins
-        merged = np.empty(len(self._is_reading), of_stand_ins.dtype)
+            return of_synthetic
+        merged = np.empty(len(self._is_reading), of_synthetic.dtype)
         merged[self._is_reading] = of_readings
-        merged[self._places] = of_stand_ins
+        merged[self._places] = of_synthetic
         return merged
 
-    def overwritten(self, merged: NDArray[Any], of_stand_ins: NDArray[Any]) -> NDArray[Any]:
-        """Return a copy of a merged column with other values for the stand-ins, which is faster than to merge again."""
+    def overwritten(self, merged: NDArray[Any], of_synthetic: NDArray[Any]) -> NDArray[Any]:
+        """Return a copy of a merged column with other synthetic values, which is faster than to merge again."""
         if self._is_reading is None:
-            return of_stand_ins
-        copy = merged.astype(of_stand_ins.dtype)
-        copy[self._places] = of_stand_ins
+            return of_synthetic
+        copy = merged.astype(of_synthetic.dtype)
+        copy[self._places] = of_synthetic
         return copy
