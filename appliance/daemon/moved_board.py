@@ -194,7 +194,7 @@ class MovedBoard:
         )
         if intent != stored:
             write_intent(config.data, intent)
-        leaders = [(one.member_id, one.name, one.peer_address) for one in verdict.members]
+        leaders = [(member.member_id, member.name, member.peer_address) for member in verdict.members]
         refusals = await Rebuilder(config, replace(intent, peers=leaders), serving.rng).ask_all()
         reason = "; ".join(refusal.refusal for refusal in refusals)
         if not refusals:
@@ -232,7 +232,7 @@ class MovedBoard:
         """Return the text that tells the owner what a verdict means, and what to type."""
         config = self._serving.config
         delay_s = config.cluster.rebuild_after_ns / SECOND_NS
-        names = " and ".join(sorted(one.name for one in verdict.members))
+        names = " and ".join(sorted(member.name for member in verdict.members))
         match verdict.step:
             case Step.CLONE:
                 return f"it stays out, because its original has run meanwhile; {_REUSE_CLONE}"

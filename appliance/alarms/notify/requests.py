@@ -43,7 +43,7 @@ def url_of(target: Target) -> TargetUrl:
     if target.kind != "discord":
         return url
     path, _, query = url.path.partition("?")
-    others = [one for one in query.split("&") if one and one.partition("=")[0] != "wait"]
+    others = [pair for pair in query.split("&") if pair and pair.partition("=")[0] != "wait"]
     return replace(url, path=f"{path}?{'&'.join([*others, 'wait=true'])}")
 
 
@@ -71,7 +71,7 @@ def is_firing(message: Message) -> bool:
 def should_alert(message: Message) -> bool:
     """Return whether a notification deserves high priority: something fires, or a failed probe ended an alarm."""
     return is_firing(message) or any(
-        is_probe_error(one, message.wordings.get(one.id)) for one in message.events
+        is_probe_error(event, message.wordings.get(event.id)) for event in message.events
     )
 
 

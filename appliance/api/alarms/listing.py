@@ -93,9 +93,9 @@ class AlarmListing:
             response.alarms.append(await self._alarm_state(listed))
         if request.history:
             events = yielding(reversed(self._events()))
-            response.history.extend([self._event(one) async for one in events if not one.edit])
+            response.history.extend([self._event(event) async for event in events if not event.edit])
         if request.episode_limit:
-            response.episodes.extend([one async for one in self.episodes(request.episode_limit)])
+            response.episodes.extend([episode async for episode in self.episodes(request.episode_limit)])
         return response
 
     def _is_readable(self, sensor: str, metric: str) -> bool:
@@ -103,7 +103,9 @@ class AlarmListing:
 
     def _events(self) -> list[command_pb2.AlarmEvent]:
         return [
-            one for one in self._alarms.events.by_id.values() if self._is_readable(one.sensor, one.metric)
+            event
+            for event in self._alarms.events.by_id.values()
+            if self._is_readable(event.sensor, event.metric)
         ]
 
     async def episodes(self, limit: int) -> AsyncIterator[alarm_pb2.AlarmEpisode]:
@@ -123,7 +125,8 @@ class AlarmListing:
                 instances[name].append(instance)
         # A warning reveals that series exist, so only a reader of all series gets it.
         warnings = (
-            {one.subject: one.text for one in outdated_alarms(self._state)} | self._alarms.pattern_warnings()
+            {problem.subject: problem.text for problem in outdated_alarms(self._state)}
+            | self._alarms.pattern_warnings()
             if self._may_read is None
             else {}
         )
@@ -139,10 +142,13 @@ class AlarmListing:
                     is_blind=bool(warning) and await self._is_blind(found),
                     is_silent=bool(silent),
                     watched_count=len(found),
-                    pending_count=sum(one.is_bad and not one.is_firing for one in found),
+                    pending_count=sum(instance.is_bad and not instance.is_firing for instance in found),
                     muted_ns=max(0, states[name].muted_until_ns - self._elapsed_ns),
-                    firing=sorted((one for one in found if one.is_firing), key=lambda one: one.key),
-                    muted=sorted(filter(self._is_muted_ahead, found), key=lambda one: one.key),
+                    firing=sorted(
+                        (instance for instance in found if instance.is_firing),
+                        key=lambda instance: instance.key,
+                    ),
+                    muted=sorted(filter(self._is_muted_ahead, found), key=lambda instance: instance.key),
                 )
 
     def _is_muted_ahead(self, instance: AlarmInstance) -> bool:
@@ -193,7 +199,10 @@ class AlarmListing:
 
     async def _common_wording(self, rule: Rule, instances: list[AlarmInstance]) -> Wording:
         """Return the display words that fit all sampled instances, or neutral ones if they differ."""
-        wordings = [self._wordings.of_instance(one) async for one in yielding(instances[:WORDING_SAMPLE_MAX])]
+        wordings = [
+            self._wordings.of_instance(instance)
+            async for instance in yielding(instances[:WORDING_SAMPLE_MAX])
+        ]
         stored = rule_message(rule)
         if len({wording.of_condition(stored) for wording in wordings}) != 1:
             return Wording("")
@@ -215,8 +224,8 @@ class AlarmListing:
             display_name=listed.wording.subject,
             display_condition=listed.wording.of_condition(rule_message(listed.rule)),
             ringing_count=len(listed.firing),
-            ringing=[self._firing_message(one) async for one in self.still_firing(listed.firing)],
-            muted_series=[one async for one in self.muted_series(listed.muted)],
+            ringing=[self._firing_message(instance) async for instance in self.still_firing(listed.firing)],
+            muted_series=[series async for series in self.muted_series(listed.muted)],
         )
 
     def _firing_message(self, instance: AlarmInstance) -> alarm_pb2.RingingSeries:

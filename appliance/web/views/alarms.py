@@ -222,7 +222,9 @@ async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> S
             await _firing_series(node, instance)
             async for instance in listing.still_firing(listed.firing[:SHOWN_MAX])
         ],
-        muted_series=[message_json(one) async for one in listing.muted_series(listed.muted[:SHOWN_MAX])],
+        muted_series=[
+            message_json(series) async for series in listing.muted_series(listed.muted[:SHOWN_MAX])
+        ],
     )
 
 
