@@ -3,7 +3,7 @@
 import pytest
 
 from appliance.state.alarms.operations import set_alarm_target
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
+from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, submit
 from tests.replication.harness import RARE_HEARTBEATS, cluster
 
 

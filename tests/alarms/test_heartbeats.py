@@ -9,7 +9,8 @@ from appliance.alarms.heartbeats import check_interval
 from appliance.errors import InvalidArgument
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.alarms.rules import Target
-from tests.alarms.test_keeper import MINUTE_MS, SECOND_MS, SECOND_NS, isolate, submit
+from appliance.times.nanoseconds import SECOND_NS
+from tests.alarms.clusters import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.memory_node import CLUSTER_ID, memory_node
 from tests.replication.harness import Cluster
 

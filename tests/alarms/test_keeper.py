@@ -11,37 +11,22 @@ from appliance.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.alarms.silent_devices import SLICE_SERIES
 from appliance.errors import RateLimited
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
-from appliance.state.alarms.rules import Condition, Rule, Target
-from raftberry.internal.v1 import command_pb2
-from tests.replication.harness import Cluster, Machine
+from appliance.state.alarms.rules import Condition, Rule
+from tests.alarms.clusters import (
+    ALARMS_ONLY,
+    FREEZER,
+    MINUTE_MS,
+    SECOND_MS,
+    SECOND_NS,
+    SILENT,
+    isolate,
+    read,
+    submit,
+)
+from tests.replication.harness import Cluster
 from tests.replication.retention.test_keeper import write
 
 pytestmark = pytest.mark.slow
-
-SECOND_MS = 1_000
-MINUTE_MS = 60 * SECOND_MS
-SECOND_NS = 10**9
-PHONE = Target("phone", "json", "http://phone.example/hook")
-ALARMS_ONLY = Target("phone", "json", "http://phone.example/hook", wants_node_problems=False)
-FREEZER = Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0, 20 * SECOND_NS)
-SILENT = Rule("greenhouse", "greenhouse", "*", Condition.SILENT, for_ns=20 * SECOND_NS)
-
-
-def submit(made: Cluster, operation: command_pb2.Operation) -> None:
-    done: list[object] = []
-    made.leader.core.submit(operation, made.clock.now_ns + 10**10, done.append)
-    made.run_for(30)
-    assert done
-
-
-def read(made: Cluster, value: float, sensor: str = "freezer") -> None:
-    submit(made, write([made.clock.wall_ns()], [value], sensor))
-
-
-def isolate(made: Cluster, machine: Machine) -> None:
-    for other in made.machines:
-        if other != machine.member.member_id:
-            made.disconnect(machine.member.member_id, other)
 
 
 def test_an_alarm_fires_once_when_its_time_has_passed(home: Cluster) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.consensus import ConsensusOptions
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
-from tests.alarms.test_keeper import ALARMS_ONLY, FREEZER, SECOND_MS, read, submit
+from tests.alarms.clusters import ALARMS_ONLY, FREEZER, SECOND_MS, read, submit
 from tests.replication.harness import MILLISECOND_NS, Cluster, cluster
 
 pytestmark = pytest.mark.slow

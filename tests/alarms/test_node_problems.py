@@ -6,23 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.alarms.notify.requests import is_firing
-from appliance.alarms.notify.texts import text_of
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.settings.operations import delete_address, set_address
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
+from tests.alarms.clusters import (
+    MINUTE_MS,
+    PHONE,
+    SECOND_MS,
+    isolate,
+    notifications,
+    notifications_of_the_leader,
+    submit,
+)
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster
 
 pytestmark = pytest.mark.slow
-
-
-def notifications(made: Cluster) -> list[tuple[str, bool]]:
-    return [(text_of(message), is_firing(message)) for _, message in made.receiver.taken]
-
-
-def notifications_of_the_leader(made: Cluster) -> list[tuple[str, bool]]:
-    """Leave out what a node that is cut off says of itself."""
-    return [one for one in notifications(made) if "majority" not in one[0]]
 
 
 def test_a_dead_node_is_notified_once_after_two_minutes_and_when_it_is_back(home: Cluster) -> None:

@@ -9,15 +9,19 @@ from msgspec.structs import replace
 from appliance.alarms import problem_notifier
 from appliance.alarms.direct_notes import DirectNotes
 from appliance.alarms.interfaces import Delivery, DeliveryVerdict
-from appliance.node.status.report import own_problems
 from appliance.problems import PROBLEMS, Notify, ProblemKind, Route, Severity
 from appliance.replication.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import notifications
+from tests.alarms.clusters import (
+    MINUTE_MS,
+    PHONE,
+    SECOND_MS,
+    isolate,
+    notifications,
+    submit,
+)
 from tests.memory_node import memory_node
-from tests.replication.retention.test_keeper import _Serving
 
 pytestmark = pytest.mark.slow
 
@@ -31,12 +35,6 @@ def home(home, monkeypatch):
     }.items():
         monkeypatch.setitem(PROBLEMS, code, ProblemKind(Severity.CRITICAL, False, notify))
     return home
-
-
-def report_own_problems(machine):
-    """Give a bare core the list of problems that the runtime would."""
-    notifier = machine.alarm_jobs.node_problems.notifier
-    notifier.list_problems = lambda: own_problems(machine.core, _Serving(machine))
 
 
 def problems_of(*machines):

@@ -15,13 +15,13 @@ from appliance.alarms.notification_queue import (
 )
 from appliance.model import MemberId
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
-from tests.alarms.test_keeper import (
+from appliance.times.nanoseconds import SECOND_NS
+from tests.alarms.clusters import (
     ALARMS_ONLY,
     FREEZER,
     MINUTE_MS,
     PHONE,
     SECOND_MS,
-    SECOND_NS,
     isolate,
     read,
     submit,

@@ -11,7 +11,7 @@ from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from raftberry.internal.v1 import broker_pb2, command_pb2
 from raftberry.internal.v1.settings_pb2 import ServingNode
-from tests.alarms.test_keeper import submit
+from tests.alarms.clusters import submit
 from tests.memory_node import MemoryNode, memory_node
 from tests.replication.harness import cluster, put
 from tests.state.alarms.batches import Reading, batch_of, write_batch

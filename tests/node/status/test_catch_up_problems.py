@@ -13,7 +13,7 @@ from appliance.replication.core import NodeCore
 from appliance.replication.status import CatchUpStatus
 from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import peer_pb2
-from tests.alarms.test_keeper import SECOND_MS, isolate, submit
+from tests.alarms.clusters import SECOND_MS, isolate, submit
 from tests.memory_node import memory_cluster
 from tests.replication.harness import Cluster, cluster, put
 from tests.replication.snapshots.test_resuming import CHUNK_BYTES, returning

@@ -13,8 +13,7 @@ from appliance.replication.clocks.problems import (
 )
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, submit
-from tests.alarms.test_node_problems import notifications
+from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, notifications, submit
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster, put
 
 pytestmark = pytest.mark.slow

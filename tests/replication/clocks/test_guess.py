@@ -20,7 +20,7 @@ from appliance.replication.clocks.guess import ArrivalTime, Guess
 from appliance.state.settings.operations import set_broker
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
-from tests.alarms.test_keeper import MINUTE_MS, SECOND_MS, submit
+from tests.alarms.clusters import MINUTE_MS, SECOND_MS, submit
 from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import memory_node, until
 from tests.mqtt.recording import serving

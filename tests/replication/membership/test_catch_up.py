@@ -10,8 +10,7 @@ from appliance.node.status.catch_up_problems import catch_up_problems
 from appliance.replication.core import NodeCore
 from appliance.replication.options import NodeOptions
 from appliance.state.alarms.operations import set_alarm_target
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import notifications_of_the_leader
+from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, isolate, notifications_of_the_leader, submit
 from tests.replication.harness import RARE_HEARTBEATS, cluster, put
 from tests.replication.snapshots.test_resuming import CHUNK_BYTES, Return, returning
 

@@ -10,7 +10,7 @@ from appliance.node.status.catch_up_problems import catch_up_problems
 from appliance.replication.membership.catch_up_progress import CatchUpProgress
 from appliance.replication.snapshots import receiver
 from appliance.replication.snapshots.sender import TransferProgress
-from tests.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate, submit
+from tests.alarms.clusters import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.replication.harness import cluster, put
 from tests.replication.membership.test_catch_up import said
 from tests.replication.snapshots.test_resuming import Return, returning

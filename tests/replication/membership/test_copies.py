@@ -13,9 +13,15 @@ from appliance.node.status.catch_up_problems import catch_up_problems
 from appliance.replication.status import Problem
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.membership import AddLearner, DemoteMember
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
-from tests.alarms.test_node_problems import notifications
-from tests.alarms.test_problem_notifier import report_own_problems
+from tests.alarms.clusters import (
+    MINUTE_MS,
+    PHONE,
+    SECOND_MS,
+    isolate,
+    notifications,
+    report_own_problems,
+    submit,
+)
 from tests.memory_node import memory_cluster
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster, put
 

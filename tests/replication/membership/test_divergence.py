@@ -11,7 +11,7 @@ from appliance.replication.core import NodeCore
 from appliance.replication.scheduler import NEVER
 from appliance.state.membership import DemoteMember, RemoveMember
 from raftberry.internal.v1 import command_pb2, peer_pb2
-from tests.alarms.test_keeper import SECOND_MS, submit
+from tests.alarms.clusters import SECOND_MS, submit
 from tests.replication.harness import Cluster, cluster, put
 from tests.storage.memory import MemoryDisk
 

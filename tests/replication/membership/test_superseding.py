@@ -9,9 +9,7 @@ from appliance.limits import OUTLIVED_AFTER_NS
 from appliance.model import ClusterId, MemberId, Role
 from appliance.state.alarms.operations import set_alarm_target
 from raftberry.internal.v1 import peer_pb2
-from tests.alarms.test_keeper import PHONE, submit
-from tests.alarms.test_node_problems import notifications
-from tests.alarms.test_problem_notifier import report_own_problems
+from tests.alarms.clusters import PHONE, notifications, report_own_problems, submit
 from tests.replication.harness import MILLISECOND_NS, RARE_HEARTBEATS, Cluster, Machine, cluster
 
 NEW = ClusterId(6)

@@ -20,9 +20,7 @@ from appliance.state.alarms.operations import set_alarm_target
 from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.util.units import parse_keep
-from tests.alarms.test_keeper import PHONE
-from tests.alarms.test_node_problems import notifications
-from tests.alarms.test_problem_notifier import report_own_problems
+from tests.alarms.clusters import PHONE, notifications, report_own_problems
 from tests.replication.harness import Cluster, cluster
 from tests.replication.membership.test_divergence import make_replica
 from tests.replication.retention.test_keeper import submit, times_of, values_of, write

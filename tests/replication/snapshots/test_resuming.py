@@ -16,7 +16,7 @@ from appliance.replication.snapshots.sender import WINDOW
 from appliance.replication.space import log_sizes
 from appliance.state.alarms.operations import set_alarm_target
 from raftberry.internal.v1 import peer_pb2
-from tests.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
+from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster, put
 from tests.storage.memory import MemoryInstaller
 

@@ -24,9 +24,7 @@ from appliance.storage.store import StoreBatch
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.reclaim import GARBAGE_PART
 from raftberry.internal.v1 import peer_pb2
-from tests.alarms.test_keeper import PHONE
-from tests.alarms.test_node_problems import notifications
-from tests.alarms.test_problem_notifier import report_own_problems
+from tests.alarms.clusters import PHONE, notifications, report_own_problems
 from tests.replication.harness import Cluster, Machine, cluster
 from tests.replication.retention.test_keeper import _Serving, submit, times_of
 from tests.replication.space.test_disk_space import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.alarms.test_keeper import submit
+from tests.alarms.clusters import submit
 from tests.replication.harness import cluster, put
 
 

@@ -15,7 +15,7 @@ from appliance.replication.upkeep.log_trimmer import LogTrimmer
 from appliance.replication.upkeep.retained_log import RetainedLog
 from appliance.replication.upkeep.watch_history import history_record
 from appliance.storage.store import StorePages
-from tests.alarms.test_keeper import MINUTE_MS, SECOND_MS, isolate, submit
+from tests.alarms.clusters import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.replication.harness import put
 from tests.replication.membership.test_catch_up import said
 from tests.replication.snapshots.test_resuming import OPTIONS, Return, returning

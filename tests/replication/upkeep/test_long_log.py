@@ -18,7 +18,7 @@ from appliance.state.operations import put_key
 from appliance.storage import lmdb_journal, lmdb_journal_copy
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.ring_file import open_journal
-from tests.alarms.test_keeper import MINUTE_MS, SECOND_MS
+from tests.alarms.clusters import MINUTE_MS, SECOND_MS
 from tests.replication import harness
 from tests.replication.snapshots.test_resuming import OPTIONS, Return, returning
 from tests.replication.upkeep.test_log_trimmer import AUTOMATIC, miss_again

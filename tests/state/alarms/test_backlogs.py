@@ -17,7 +17,7 @@ from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.util.batched import batched
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
-from tests.state.alarms.test_batches import history, send
+from tests.state.alarms.sending import history, send
 from tests.state.fakes import NOW, seeds
 
 HOT = Rule("hot", "oven", "t", Condition.ABOVE, 80.0, 70.0, MINUTE)

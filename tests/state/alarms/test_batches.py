@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from unittest.mock import patch
 
 import pytest
@@ -16,24 +15,17 @@ from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series
-from tests.state.alarms.batches import Reading, write_batch
+from tests.state.alarms.batches import Reading
 from tests.state.alarms.home import MINUTE, SECOND, YEAR_2036, Home
+from tests.state.alarms.sending import history, send
 from tests.state.fakes import NOW, write
 
 LOW = Rule("low", "*", "volts", Condition.BELOW, 200.0, 210.0)
 SILENT = Rule("silent", "*", "*", Condition.SILENT, for_ns=MINUTE)
 
 
-def send(home: Home, readings: Sequence[Reading]) -> None:
-    home.commit(write_batch(home.state, readings))
-
-
 def volts(*values: float, sensor: str = "mains", first: int = NOW) -> list[Reading]:
     return [Reading(sensor, "volts", first + number, float(value)) for number, value in enumerate(values)]
-
-
-def history(home: Home) -> list[str]:
-    return [sentence(event) for event in home.state.alarms.events.by_id.values()]
 
 
 def test_a_bad_value_amid_good_ones_fires_with_that_value_and_ends_after_a_good_minute() -> None:

@@ -10,7 +10,7 @@ from appliance.state.alarms.texts import sentence
 from appliance.util.batched import batched
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, SECOND, Home
-from tests.state.alarms.test_batches import send
+from tests.state.alarms.sending import send
 from tests.state.fakes import NOW
 
 OPEN = Rule("open", "door", "*", Condition.IS, text="open")

@@ -21,7 +21,7 @@ from appliance.tsdb.series.named_rows import NameColumn
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.alarms.home import MINUTE, YEAR_2036, Home
-from tests.state.alarms.test_batches import send
+from tests.state.alarms.sending import send
 from tests.state.corrections.changes import convert, within
 from tests.state.fakes import NOW
 
