@@ -77,7 +77,7 @@ class Collector:
             if leaf is None:
                 yield
                 continue
-            if leaf.value is None or leaf.path in unwanted:
+            if leaf.value is None or (unwanted and leaf.path in unwanted):
                 self.has_null |= leaf.value is None
                 continue
             if value_filter.omits_secret(leaf.path, leaf.value, is_single=leaf is root or leaf.path == VALUE):
@@ -142,10 +142,11 @@ class Collector:
         numbers: dict[_Place, Value] = {}
         are_readings, unusable_times = not value_filter.other_content, value_filter.unusable_times
         for count, leaf in enumerate(leaves, start=1):
+            series = leaf.series
             is_ordinary = type(leaf.value) is float and leaf.path != VALUE and leaf.is_ordinary
             is_plain_reading = are_readings and is_ordinary and leaf.path not in unusable_times
-            if is_plain_reading or self._stays_number(leaf):
-                self._keep(numbers, leaf, Value(leaf.series, leaf.number, leaf.time_ns or time_ns))
+            if is_plain_reading or self._stays_number(series, leaf):
+                self._keep(numbers, leaf, Value(series, leaf.number, leaf.time_ns or time_ns))
             if count % ITEMS_PER_STEP == 0:
                 yield
         if self._senders:
@@ -156,11 +157,11 @@ class Collector:
         if values:
             found.values += values + self._items.position_names
 
-    def _stays_number(self, leaf: Leaf) -> bool:
+    def _stays_number(self, series: Series, leaf: Leaf) -> bool:
         """Return whether a doubtful number is stored as one. Otherwise it is left out, or collected as a text."""
-        if not self._filter.is_reading(leaf.series, leaf):
+        if not self._filter.is_reading(series, leaf):
             return False
-        if self._filter.is_code(leaf):
+        if self._filter.is_code(series, leaf):
             self._note_text(leaf)
             return False
         return True

@@ -178,8 +178,10 @@ def mesh_node(content: Mapping[str, object]) -> str:
 
 
 def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:
+    if "idx" not in content:
+        return False
     is_likely = topic.startswith("domoticz/") or any(key in content for key in _DOMOTICZ_KEYS)
-    return is_likely and bool(name_text(content.get("idx")))
+    return is_likely and bool(name_text(content["idx"]))
 
 
 def _is_named(topic: str, parts: Mapping[str, str]) -> bool:

@@ -81,7 +81,7 @@ def series_at(topic: str, path: Sequence[str | int]) -> Series:
 
 
 def _has_any(exists: Exists, series: Series) -> bool:
-    return any(exists(series, is_text) for is_text in (False, True))
+    return exists(series, False) or exists(series, True)
 
 
 class MessageReader:

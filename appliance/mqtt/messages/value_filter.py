@@ -81,11 +81,11 @@ class ValueFilter(Struct):
             return False
         return self.is_wanted(series, leaf.value, other_content)
 
-    def is_code(self, leaf: Leaf) -> bool:
+    def is_code(self, series: Series, leaf: Leaf) -> bool:
         """Return whether a text of JSON only looks like a number, and has no series of numbers yet."""
         if not (self.is_json and isinstance(leaf.value, str) and _CODE.fullmatch(leaf.value.strip())):
             return False
-        return not self.exists(leaf.series, False)
+        return not self.exists(series, False)
 
     def is_wanted(self, series: Series, value: object, other_content: str, *, is_text: bool = False) -> bool:
         """Return whether to store a value: if it is no `other_content`, such as a command, or if its series exists.
