@@ -15,7 +15,8 @@ from appliance.cli.main import COMMANDS, cli
 LEAD: Final = """\
 # Commands
 
-This page lists every command, as `raftberry COMMAND --help` does. `script/generate` makes it, so don't edit it here.
+This reference of the command line (CLI) lists every command, as `raftberry COMMAND --help` does.
+`script/generate` makes it, so don't edit it here.
 
 A *glob* is a pattern for names: `*` matches any text, `?` one character, and `[abc]` one of these. Put it in quotes, as
 in `'kitchen*'`. A *duration* is a number with a unit, such as `30s`, `10m`, `8h` or `90d`.

@@ -19,8 +19,8 @@ MANUAL: Final = Path(__file__).parent / "man" / "raftberry.toml.5"
 LEAD: Final = """\
 # Configuration
 
-A node runs without any configuration. To change a default, set its key in the node's file. This example sets
-`storage.size_max` and `storage.when_full`:
+This page lists all options of a node's config file. A node runs without any configuration. To change a default, set
+its key in that file. This example sets `storage.size_max` and `storage.when_full`:
 
 ```toml
 # /etc/raftberry/raftberry.toml

@@ -18,8 +18,9 @@ from appliance.state.broker.bounds import DELIVERY_BYTES, SUBSCRIPTIONS_MAX, WIL
 from appliance.util.addresses import DEFAULT_PORTS
 
 LEAD: Final = """\
-# Limits and defaults
+# Limits and ports
 
+This page lists the maximum sizes and counts, the defaults, and the network ports to open in a firewall.
 Unless its row says otherwise, a request beyond a limit is refused, and the error names the limit. The limits are
 fixed, except where a row names a key of the [configuration](configuration.md).
 """
