@@ -1,5 +1,5 @@
 # For a tag like v0.8.0: the packages for amd64 and arm64, attached to the release and in a signed apt repository on
-# GitHub Pages. packaging/README.md says what the repository's settings need.
+# GitHub Pages, with the manual in manual/. packaging/README.md says what the repository's settings need.
 name: Release
 
 on:
@@ -21,8 +21,33 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  manual:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: read
+    container:
+      image: buildpack-deps:bookworm-scm
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - id: pages
+        uses: actions/configure-pages@v6
+      - run: script/site --build dist/manual
+        env:
+          SITE_PATH: ${{ steps.pages.outputs.base_path }}/manual
+          SITE_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}
+      - uses: actions/upload-artifact@v7
+        with:
+          name: manual
+          path: dist/manual
+          if-no-files-found: error
+
   build:
-    needs: test
+    # A job can replace the artifacts of others, so the site's tools have ended before the packages exist.
+    needs: [test, manual]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
@@ -72,6 +97,10 @@ jobs:
         env:
           URL: ${{ steps.pages.outputs.base_url }}
           RAFTBERRY_RELEASE_KEY: ${{ secrets.RAFTBERRY_RELEASE_KEY }}
+      - uses: actions/download-artifact@v8
+        with:
+          name: manual
+          path: dist/apt/manual
       - uses: actions/upload-pages-artifact@v5
         with:
           path: dist/apt
