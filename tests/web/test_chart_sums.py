@@ -263,7 +263,7 @@ def test_a_total_and_the_rows_of_a_spreadsheet_tell_their_caveats(tmp_path: Path
       return [totalsOf(chart)[0].warning, ...spreadsheetOf(chart).trim().split("\\r\\n").slice(1)];
     }"""
     assert computed(tmp_path, script) == [
-        "⚠\u00a0Uncertain, incomplete: 13\u00a0h left out",
+        "⚠\u00a0Uncertain, incomplete: 13\u00a0h skipped",
         '2026-10-20,1,"M: uncertain"',
         "2026-10-21,2,",
         '2026-10-22,3,"M: incomplete"',

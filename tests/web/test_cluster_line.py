@@ -76,7 +76,7 @@ def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     ("codes", "text"),
     [
         (["spool_waiting"], "new readings wait on the disk of a. Keep that disk until the others are back."),
-        (["spool_waiting", "broker_alone"], "MQTT goes on, and new readings wait on the disk of a. Keep"),
+        (["spool_waiting", "broker_alone"], "MQTT continues, and new readings wait on the disk of a. Keep"),
         (["spool_waiting", "spool_full"], "nothing more is stored, and readings wait on the disk of a. Keep"),
     ],
 )
@@ -118,7 +118,7 @@ def test_a_dead_node_is_one_problem_however_many_report_it(tmp_path: Path) -> No
     line, problems = shown(tmp_path, B_DEAD, a=has(ABSENT), c=has(ABSENT))
     assert line.endswith("Readings are still stored.")
     assert problems == [
-        "b is unreachable, but the others are a majority, and writes go on. | a,c: b is not connected"
+        "b is unreachable, but the others are a majority, and writes continue. | a,c: b is not connected"
     ]
 
 
@@ -164,7 +164,8 @@ def pair(voter: str, copy: str) -> dict[str, Any]:
             {"a": 30},
             {**pair("b", "a"), "has_quorum": False},
             "b does not answer: nothing is stored. If only its board is dead, put its SD card into a new one and type "
-            "“sudo raftberry recover --moved-card” there. If it is gone for good, type “sudo raftberry recover” on a",
+            "“sudo raftberry recover --moved-card” there. If it is permanently gone, "
+            "type “sudo raftberry recover” on a",
         ),
         (
             {"a": 30},

@@ -93,7 +93,7 @@ def test_a_finished_election_has_no_late_votes_and_no_waiting_writes(tmp_path: P
         "Nobody heard from c any more.",
         "“Would you vote for me?” asks a. 2 of 3 would; 2 are needed.",
         "a stands in term 4: 2 of 3 votes; 2 are needed.",
-        "a leads term 4. Writes go on.",
+        "a leads term 4. Writes continue.",
     ]
 
 

@@ -422,11 +422,11 @@ def test_each_new_series_of_a_replacement(tour, page):
     replace_on_home(page, "kiln-old")
     choose(page, "New device", "kiln")
     label = "New series for Up"
-    assert choices(page, label) == ["Leave out", "East", "West"]
-    for choice in ("East", "Leave out", "West"):
+    assert choices(page, label) == ["Skip", "East", "West"]
+    for choice in ("East", "Skip", "West"):
         choose(page, label, choice)
         paired = sheet(page).get_by_role("listitem").filter(has_text="→")
-        expect(paired).to_have_text([] if choice == "Leave out" else [re.compile(f"Up → {choice}")])
+        expect(paired).to_have_text([] if choice == "Skip" else [re.compile(f"Up → {choice}")])
     press(page, "Replace")
     expect(sheet(page)).to_contain_text("was replaced by")
     assert (values_of(tour, "kiln", "east"), values_of(tour, "kiln", "west")) == ([2], [1, 3])

@@ -405,7 +405,7 @@ def test_keeping_readings_sets_and_removes_any_roll_up(tour, page):
 def test_an_owner_who_opens_the_link_of_a_display_is_asked_first(tour, page):
     link = call(page, "LoginService/CreateDisplayLogin", name="Hall")["link"]
     go(page, "#" + link.partition("#")[2])
-    expect(sheet(page)).to_contain_text("ends the owner's login")
+    expect(sheet(page)).to_contain_text("revokes the owner's login")
     press(page, "Cancel")
     expect(page).to_have_title("Home · Raftberry")
     assert page.evaluate(ROLE) == "owner"
@@ -426,9 +426,9 @@ def test_logins_follow_the_link_of_a_display_and_say_what_their_end_does(tour, p
     expect(shown).to_contain_text("not opened yet")
     httpx.post(f"{tour.dev.web(1)}/api/v1/session", json={"link": link.partition("=")[2]}, trust_env=False)
     expect(shown).to_contain_text("last used")
-    press(page, "End the login of Shed")
-    expect(sheet(page)).to_contain_text("it can go on looking")
-    press(page, "End the login")
+    press(page, "Revoke the login of Shed")
+    expect(sheet(page)).to_contain_text("it can keep looking")
+    press(page, "Revoke the login")
     expect(shown).to_have_count(0)
     assert httpx.get(f"{tour.dev.web(1)}/api/v1/home", trust_env=False).status_code == 200
 
@@ -616,7 +616,7 @@ def test_cluster_shows_no_quorum_without_a_majority_and_only_one_leader(tour, pa
     tour.shoot(page, "cluster-former-leader")
     page.evaluate("otherState = 'unreachable'")
     expect(quorum).to_contain_text(re.compile(r"no\s*1 of 2 nodes"))
-    expect(page.get_by_role("status", name="Problems")).not_to_contain_text("writes go on")
+    expect(page.get_by_role("status", name="Problems")).not_to_contain_text("writes continue")
     tour.shoot(page, "cluster-no-quorum")
 
 

@@ -65,11 +65,11 @@ def remarks_on(folder: Path, *answers: dict[str, object]) -> object:
             {"bars": {"after_gap": [2]}},
             ["kitchen t: a pale bar includes what was counted in the gap before it."],
         ),
-        ({"left_out_count": 1}, ["kitchen t: 1 reading is NaN or infinite and left out."]),
-        ({"left_out_count": 2}, ["kitchen t: 2 readings are NaN or infinite and left out."]),
+        ({"left_out_count": 1}, ["kitchen t: 1 reading is NaN or infinite and skipped."]),
+        ({"left_out_count": 2}, ["kitchen t: 2 readings are NaN or infinite and skipped."]),
         (
             {"left_out_count": 2, "step_ms": 10},
-            ["kitchen t: 2 windows hold infinite readings and are left out."],
+            ["kitchen t: 2 windows hold infinite readings and are skipped."],
         ),
     ],
 )

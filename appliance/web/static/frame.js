@@ -138,6 +138,6 @@ export function Footer() {
   const status = live.statusOf(live.own);
   const text =
     status &&
-    `Raftberry ${status.version} · cluster ${status.cluster_id || "not founded yet"} · seen through ${live.own}`;
+    `Raftberry ${status.version} · cluster ${status.cluster_id || "not bootstrapped yet"} · seen through ${live.own}`;
   return html`<footer class="foot"><span id="foot">${text}</span></footer>`;
 }

@@ -40,9 +40,9 @@ async function redeem(link) {
     if (/** @type {CallError} */ (failure).status !== 409) throw failure;
     await refreshSession();
     const text =
-      `This link may only look. It ends the owner's login of this browser, and only “${loginCommand()}” on a node ` +
+      `This link may only look. It revokes the owner's login of this browser, and only “${loginCommand()}” on a node ` +
       "brings that back. Cancel shows you the same page, and leaves the link for the display.";
-    if (await confirm("Make this browser a display?", text, { action: "End the owner's login" }))
+    if (await confirm("Make this browser a display?", text, { action: "Revoke the owner's login" }))
       await post("/api/v1/session?give_up_owner", { link });
   }
 }

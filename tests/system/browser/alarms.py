@@ -148,7 +148,7 @@ def targets(tour: Tour, receiver: Receiver) -> None:
         submit(page)
         assert list(stored(tour, "targets")) == ["gotify", "phone"]
         press(page, "Edit gotify")
-        field(page, "Also notify it when a node is down, full or damaged").uncheck()
+        field(page, "Also notify it when a node is down, full or corrupt").uncheck()
         submit(page)
         expect(card(page, "gotify")).to_contain_text("not notified of node problems")
         press(page, "Send a test to gotify")

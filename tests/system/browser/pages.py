@@ -232,7 +232,7 @@ def election(tour: Tour) -> None:
         expect(caption).to_contain_text(elected)
         steps = page.locator(".steps li")
         expect(steps.nth(2)).to_contain_text(re.compile(r"stands in term \d+: [23] of 3 votes; 2 are needed"))
-        expect(steps.nth(3)).to_contain_text("Writes go on")
+        expect(steps.nth(3)).to_contain_text("Writes continue")
         tour.inspect(page, "raft-elected")
         story.filter(has_text="gives its vote").first.get_by_role("button").click()
         expect(page.locator(".explain")).to_contain_text("one vote in a term")

@@ -159,7 +159,7 @@ def take_cluster(build: Path) -> list[str]:
             expect(page.locator(".stage .lead")).to_have_count(1)
             page.wait_for_timeout(DRAWING_MS)
             os.kill(tour.dev.pid(f"node-{leader}"), signal.SIGKILL)
-            expect(page.locator(".steps li").nth(3)).to_contain_text("Writes go on")
+            expect(page.locator(".steps li").nth(3)).to_contain_text("Writes continue")
             page.locator(".story li", has_text="gives its vote").first.get_by_role("button").click()
             expect(page.locator(".explain")).to_contain_text("one vote in a term")
             page.wait_for_timeout(DRAWING_MS)

@@ -95,11 +95,11 @@ def keeping(tour: Tour) -> None:
 
 def credentials(tour: Tour) -> None:
     with tour.owner_page("#/settings", "phone") as page:
-        page.get_by_role("button", name="Switch on").tap()
+        page.get_by_role("button", name="Enable").tap()
         expect(page.get_by_label("Keep working with one node left")).not_to_be_checked()
         tour.shoot(page, "settings-broker-on-phone")
         page.get_by_label("Keep working with one node left").check()
-        press(page, "Switch on")
+        press(page, "Enable")
         expect(part(page, "MQTT")).to_contain_text("The last node acknowledges messages alone.")
         page.get_by_role("button", name="Change what happens without a majority").tap()
         page.get_by_label("Keep working with one node left").uncheck()
@@ -242,6 +242,6 @@ def logins(tour: Tour) -> None:
         expect(page.get_by_text("Loading …")).to_have_count(0)
         page.route("**/List{Tokens,Logins}", lambda _: None)
         part(page, "Logins").locator("li", has_text="This browser").get_by_role("button").click()
-        press(page, "End the login")
+        press(page, "Revoke the login")
         expect(page.locator(".notice")).to_contain_text("sudo raftberry login")
         expect(page.get_by_role("link", name="Watch the nodes elect")).to_be_visible()

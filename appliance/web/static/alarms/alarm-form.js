@@ -142,7 +142,7 @@ function AlarmForm({ alarm, first, listed, found }) {
     </div>
     <${condition.ConditionFields} values=${values} series=${series} alarm=${alarm} />
     <${NameField} taken=${taken} suggested=${hasSeries && freeName(title, taken, condition.nameEnding(values, series))}
-      hint=${alarm && "Another series or condition ends the alarm, if it fires, and starts it anew. It stays muted if it is."} />
+      hint=${alarm && "Another series or condition ends the alarm, if it fires, and restarts it. It stays muted if it is."} />
     <${Folded} title="More options" open=${hasOptions}>
       <${TimeField} name="repeat" label="Remind me while it fires" least_s=${60} none="Never" prefix="Every "
         usual_s=${[900, 3600, 6 * 3600, 86400]} />

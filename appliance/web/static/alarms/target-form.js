@@ -112,7 +112,7 @@ function TargetForm({ target, taken, saved }) {
       <p class="muted">Of the alarms that fire already, it gets only the reminders and the end.</p>`
     }
     <${Folded} title="More options" open=${Boolean(target)}>
-      <${Checkbox} name="node_problems" label="Also notify it when a node is down, full or damaged" />
+      <${Checkbox} name="node_problems" label="Also notify it when a node is down, full or corrupt" />
       <${TimeField} name="heartbeat" label="Heartbeat" usual_s=${[300, 900, 3600, 86400]}
         least_s=${60} none="None" prefix="Every "
         hint="A regular message that says the cluster is up. ntfy, Healthchecks or Uptime Kuma 2 warn you when it stops coming." />

@@ -40,7 +40,7 @@ export function warningOf(answers) {
   const hours = Math.max(0, ...answers.map(hoursOf));
   const length =
     hours < HOURS_MAX ? `${format.value(hours, 2)}\u00a0h` : `${format.count(Math.round(hours / 24))}\u00a0days`;
-  const leftOut = hours ? `: ${length} left out` : "";
+  const leftOut = hours ? `: ${length} skipped` : "";
   return caveats.length ? `⚠\u00a0${format.sentenceCase(verdictOf(caveats))}${leftOut}` : "";
 }
 

@@ -54,8 +54,8 @@ function remarkOn({ sensor, metric, title: name, exists, step_ms, times_ms, left
   if (!times_ms.length) return `${name} has ${step_ms ? "only NaN" : "no readings"} in this span.`;
   if (!left_out_count) return "";
   if (step_ms)
-    return `${name}: ${left_out_count === 1 ? "1 window holds" : `${left_out_count} windows hold`} infinite readings and ${left_out_count === 1 ? "is" : "are"} left out.`;
-  return `${name}: ${format.counted(left_out_count, "reading is", "readings are")} NaN or infinite and left out.`;
+    return `${name}: ${left_out_count === 1 ? "1 window holds" : `${left_out_count} windows hold`} infinite readings and ${left_out_count === 1 ? "is" : "are"} skipped.`;
+  return `${name}: ${format.counted(left_out_count, "reading is", "readings are")} NaN or infinite and skipped.`;
 }
 
 /** @param {ChartAnswer} answer */

@@ -18,7 +18,7 @@ export const DeadNodeActions = ({ name }) =>
 /** @param {string} name */
 async function replace(name) {
   const lines = joinLines(await createInvite({ replace: name }));
-  const text = `Type one line on the Pi with the new SD card. ${name} is removed when that joins. If ${name} comes back first, it simply goes on.`;
+  const text = `Type one line on the Pi with the new SD card. ${name} is removed when that joins. If ${name} comes back first, it simply stays a member.`;
   await showOnce(`Replace ${name}`, html`<p>${text}</p>${lines}`);
 }
 
@@ -31,5 +31,5 @@ async function remove(member) {
   const text =
     "It can come back only as a new member, without its data. If a new SD card takes its place, use Replace instead.";
   const onConfirm = () => call("ClusterService/RemoveMember", { member });
-  return confirm(`Remove ${member} for good?`, text, { action: "Remove", onConfirm, premise, warnings });
+  return confirm(`Remove ${member} permanently?`, text, { action: "Remove", onConfirm, premise, warnings });
 }

@@ -45,7 +45,7 @@ export const areWritesStored = (live) =>
  */
 export function problemsOf(live) {
   const unreachable = unreachableNames(live);
-  const comfort = areWritesStored(live) ? ", but the others are a majority, and writes go on" : "";
+  const comfort = areWritesStored(live) ? ", but the others are a majority, and writes continue" : "";
   /** @param {string} node */
   const absenceOf = (node) => `${node} is unreachable${rolesOf(live).copies.includes(node) ? "" : comfort}.`;
   /** @type {Map<string, ShownProblem>} */

@@ -101,7 +101,7 @@ function LoginForm({ id, program, names, onMade }) {
     onMade(login);
   }
   const purpose = isMqtt
-    ? "It gets an MQTT user at the cluster's broker. The broker is switched on, if it is off."
+    ? "It gets an MQTT user at the cluster's broker. The broker is enabled, if it is off."
     : `It gets a token that may ${program.rights.read ? "read" : "write"} readings, and nothing else.`;
   const link = html`<a href="#/connect?with=mosquitto">let the cluster read that one</a>`;
   const check = (/** @type {string} */ name) => program.checkName?.(name.trim());
@@ -137,7 +137,7 @@ async function askCluster(way, certificate) {
     certificate.current = await answer.text();
   }
   const isOff = broker && !broker.settings?.on;
-  const problems = isOff ? ["the broker is off: switch it on in Settings"] : (broker?.status?.problems ?? []);
+  const problems = isOff ? ["the broker is off: enable it in Settings"] : (broker?.status?.problems ?? []);
   return { way, arrivals, shared, to, problems, certificate: certificate.current };
 }
 

@@ -60,7 +60,7 @@ export const PROGRAMS = {
           '        client.write("pump", {"bar": bar})',
           "        time.sleep(0.1)",
         ].join("\n"),
-        "With encryption, it learns of new nodes by itself. During an outage, readings wait in the directory pump-spool.",
+        "With encryption, it learns of new nodes automatically. During an outage, readings wait in the directory pump-spool.",
       ),
     ],
   },

@@ -52,7 +52,7 @@ export function WiredGuide() {
       </div>
     <//>
     <${Card} title="2. See it arrive">
-      <p>Each node finds its sensors and stores their readings by itself.</p>
+      <p>Each node finds its sensors and stores their readings automatically.</p>
       <ul class="arrivals">${nodes}</ul>
     <//>`;
 }

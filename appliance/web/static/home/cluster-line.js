@@ -43,7 +43,7 @@ export function clusterLine(live) {
     if (voters.length === 1) {
       const advice =
         "If only its board is dead, put its SD card into a new one and type “sudo raftberry recover --moved-card” there. " +
-        `If it is gone for good, type “${session.command} recover” on ${live.own}: this replica then takes over.`;
+        `If it is permanently gone, type “${session.command} recover” on ${live.own}: this replica then takes over.`;
       return { text: `${voters[0]} does not answer: ${fateOfReadings(own)} ${advice}`, look: "bad" };
     }
   }
@@ -94,7 +94,7 @@ function fateOfReadings({ name, problems }) {
   const codes = new Set(problems?.map((problem) => problem.code));
   if (!codes.has("spool_waiting") && !codes.has("broker_alone")) return "nothing is stored.";
   const isStuck = codes.has("spool_full") || codes.has("spool_failed");
-  const start = isStuck ? "nothing more is stored, and" : codes.has("broker_alone") ? "MQTT goes on, and new" : "new";
+  const start = isStuck ? "nothing more is stored, and" : codes.has("broker_alone") ? "MQTT continues, and new" : "new";
   return `${start} readings wait on the disk of ${name}. Keep that disk until the others are back.`;
 }
 

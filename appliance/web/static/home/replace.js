@@ -79,7 +79,7 @@ function ReplaceForm({ device, name, successor = "" }) {
     ${
       Boolean(hasMeters) &&
       html`<${Checkbox} name="same_meter" label="It is the same meter"
-        hint="Its total goes on, so the step between the two devices counts." />`
+        hint="Its total continues, so the step between the two devices counts." />`
     }
     ${
       plan &&
@@ -104,7 +104,7 @@ function Pairs({ plan: { pairs, unpaired }, chosen, onChoose }) {
     const choose = ({ currentTarget: { value } }) => onChoose(value ? { ...others, [old.series]: value } : others);
     const offered = [...(new_series ? [new_series] : []), ...unpaired];
     const choice = html`<select aria-label=${`New series for ${old.name}`} value=${own} onInput=${choose}>
-      <option value="">Leave out</option>
+      <option value="">Skip</option>
       ${offered.map((one) => html`<option key=${one.series} value=${one.series}>${labelOf(one)}</option>`)}
     </select>`;
     return html`<li key=${old.series}>

@@ -150,7 +150,7 @@ export const STEPS = [
         : "Seen by others only.",
     "More than half must say yes.",
   ],
-  ["A new leader", ({ leader, term }) => `${leader} leads term ${term}. Writes go on.`, "It takes the writes."],
+  ["A new leader", ({ leader, term }) => `${leader} leads term ${term}. Writes continue.`, "It takes the writes."],
 ];
 
 /** @param {{ moment: Moment }} props */

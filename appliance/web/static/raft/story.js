@@ -43,7 +43,7 @@ function situation({ names, leader }, away) {
   if (!leader)
     return `${gone}No node leads, as far as ${live.own} can see: nothing is stored until more than half of the nodes reach each other.`;
   const isStoring = areWritesStored(live);
-  if (gone) return `${gone}${leader} leads: it reaches more than half${isStoring ? ", so writes go on" : ""}.`;
+  if (gone) return `${gone}${leader} leads: it reaches more than half${isStoring ? ", so writes continue" : ""}.`;
   const verdict = isStoring ? "All is well: " : "";
   if (rolesOf(live).voters.length === 1)
     return `${verdict}${leader} leads, as the only node that votes. With three, another would take over if it failed.`;

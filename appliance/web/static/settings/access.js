@@ -168,7 +168,7 @@ function loginRow(login, isLink) {
   const ending = isOwn
     ? `This browser is logged out. “${loginCommand()}” lets it in again.`
     : `That browser ${session.required ? "is logged out" : "loses its login"} at once.`;
-  const stillOpen = session.required ? "" : " But it can go on looking, because this node requires no login for that.";
+  const stillOpen = session.required ? "" : " But it can keep looking, because this node requires no login for that.";
   const text = isLink ? "Its link stops working at once." : ending + stillOpen;
   const present = async () => (await call("LoginService/ListLogins")).links.some(({ id }) => id === login.id);
   const premise = isLink ? { what: "This link was opened, or it", shown: true, present } : undefined;
@@ -177,7 +177,7 @@ function loginRow(login, isLink) {
     if (isOwn) await refreshSession();
   }
   return html`<${Item} key=${login.id} name=${name} about=${about.filter(Boolean).join(" · ")}>
-    <${DeleteButton} verb="End" what="the login of ${name}" action="End the login" text=${text}
+    <${DeleteButton} verb="Revoke" what="the login of ${name}" action="Revoke the login" text=${text}
       premise=${premise} onConfirm=${end} />
   <//>`;
 }

@@ -40,14 +40,14 @@ function aloneRow(alone) {
 function brokerRow({ settings, node }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
-      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", false, false)}>Switch on<//>
+      <${ChangeButton} onPress=${() => askAlone("Enable the broker?", "Enable", false, false)}>Enable<//>
     <//>`;
   const text = "All its devices lose their connection. Users and retained messages stay.";
   async function onConfirm() {
     const broker = await call("MqttService/GetBroker");
     return call("MqttService/SetBroker", { settings: { ...broker.settings, on: false, anonymous: false } });
   }
-  const ask = () => confirm("Switch the broker off?", text, { action: "Switch off", onConfirm });
+  const ask = () => confirm("Disable the broker?", text, { action: "Disable", onConfirm });
   const about = [
     node ? `On, at ${node}.` : "On.",
     settings.anonymous && "Clients need no login.",
@@ -57,7 +57,7 @@ function brokerRow({ settings, node }) {
       `It also stores the text of ${settings.added_topics.join(", ")}`,
   ];
   return html`<${Item} name="The cluster's broker" about=${about.filter(Boolean).join(" ")}>
-    <${ChangeButton} onPress=${ask}>Switch off<//>
+    <${ChangeButton} onPress=${ask}>Disable<//>
   <//>`;
 }
 

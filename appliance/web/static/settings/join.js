@@ -20,7 +20,7 @@ const NOT_OPEN =
 /** @param {string} voter @param {string} copy */
 const promiseOf = (voter, copy) =>
   `A reading counts as stored when it is on one disk, that of ${voter}, and ${copy} follows closely. ` +
-  `While the replica is off, ${voter} goes on. If ${voter} dies, one command lets the replica take over with all that it has.`;
+  `While the replica is off, ${voter} keeps working. If ${voter} dies, one command lets the replica take over with all that it has.`;
 
 /** @param {{ uses?: number, copy?: boolean, replace?: string }} request */
 export async function createInvite(request) {

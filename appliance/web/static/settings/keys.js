@@ -119,7 +119,7 @@ function lockRow({ key, lock_holder, create_revision, created_unix_nano, ttl_sec
     `If the holder dies, the lock is free after ${format.duration(Number(ttl_seconds))}.`,
   ];
   const text =
-    `A waiting program starts at once, while ${lock_holder} goes on until its next renewal. ` +
+    `A waiting program starts at once, while ${lock_holder} continues until its next renewal. ` +
     "Both may act at the same time. Stop the holder instead, which releases the lock.";
   return html`<${Item} key=${key} name=${key} about=${about}>
     <${DeleteButton} verb="Delete" what="the lock ${key}" action="Delete the lock" text=${text} onConfirm=${remove} />
