@@ -48,7 +48,7 @@ tests:
               summary: "pi-2:7442 does not answer"
               action: >-
                 Look at its power, its network and `systemctl status raftberry`. With three nodes one may be lost
-                without harm; mend it before a second goes.
+                without harm; fix it before a second goes.
 
   - name: a cluster without a majority fires once, not once a node
     interval: 15s
@@ -97,7 +97,7 @@ tests:
               summary: "pi-1:7442 refuses writes although there is a majority"
               action: >-
                 `raftberry status` says why. After a start, wait until the node has applied its log. If the quota or the
-                disk is full, raise storage.size_max, shorten retention or delete series; writes resume by themselves.
+                disk is full, raise storage.size_max, shorten retention or delete series; writes resume automatically.
 
   - name: lag, disk, quarantine and certificates
     interval: 1m
@@ -127,8 +127,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftberry, instance: "pi-3:7442", role: quarantined}
             exp_annotations:
-              summary: "pi-3:7442 is in doubt about its own data and stands aside"
-              action: Its system log says what was found. Its data is on the others; make the node anew from them.
+              summary: "pi-3:7442 is in doubt about its own data and stops serving"
+              action: Its system log says what was found. Its data is on the others; rebuild the node from them.
       - eval_time: 0m
         alertname: RaftberryCertificateExpires
         exp_alerts:

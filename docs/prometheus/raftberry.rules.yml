@@ -10,7 +10,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           action: >-
             Look at its power, its network and `systemctl status raftberry`. With three nodes one may be lost without
-            harm; mend it before a second goes.
+            harm; fix it before a second goes.
 
       - alert: RaftberryNoQuorum
         expr: sum by (job) (raftberry_has_quorum) == 0
@@ -36,14 +36,14 @@ groups:
           summary: "{{ $labels.instance }} refuses writes although there is a majority"
           action: >-
             `raftberry status` says why. After a start, wait until the node has applied its log. If the quota or the
-            disk is full, raise storage.size_max, shorten retention or delete series; writes resume by themselves.
+            disk is full, raise storage.size_max, shorten retention or delete series; writes resume automatically.
 
       - alert: RaftberryQuarantined
         expr: raftberry_role{role="quarantined"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is in doubt about its own data and stands aside"
-          action: Its system log says what was found. Its data is on the others; make the node anew from them.
+          summary: "{{ $labels.instance }} is in doubt about its own data and stops serving"
+          action: Its system log says what was found. Its data is on the others; rebuild the node from them.
 
       - alert: RaftberryPeerNotConnected
         expr: raftberry_peer_connected == 0
@@ -58,7 +58,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $labels.peer }}: it came back with less than it had acknowledged"
-          action: A restored image, a cloned disk, or an SD card that lost writes. Make that node anew from the others.
+          action: A restored image, a cloned disk, or an SD card that lost writes. Rebuild that node from the others.
 
       - alert: RaftberryFollowerBehind
         expr: raftberry_peer_lag_entries > 1000
