@@ -91,7 +91,7 @@ class ApplyFailed(Fatal):
     def __init__(self, index: int, error: Exception) -> None:
         super().__init__(
             f"log entry {index} cannot be applied ({type(error).__name__}: {error}). This is a bug, and the data on "
-            "disk is intact. Install a version that mends it, or save all but that entry with "
+            "disk is intact. Install a version that fixes it, or save all but that entry with "
             "`sudo raftberry backup --data DIRECTORY --salvage FILE`"
         )
 

@@ -137,7 +137,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
         CRITICAL,
         Notify(
             NODE,
-            "it no longer reports an old member, which has joined anew or came back a week ago. If you saved that "
+            "it no longer reports an old member, which has joined again or came back a week ago. If you saved that "
             "member's readings, `sudo raftberry import FILE` adds them",
         ),
     ),
@@ -176,14 +176,14 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "auto_forward_stalled": _private(CRITICAL, Notify(LEADER, "auto-forward is no longer stalled", NOTIFY_AFTER_NS)),
     "auto_forward_refused": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports refused readings")),
     "auto_forward_lost": _private(CRITICAL, Notify(LEADER, "auto-forward no longer reports lost readings")),
-    "auto_forward_twin": _private(CRITICAL, Notify(LEADER, "auto-forward no longer leaves out a twin")),
+    "auto_forward_twin": _private(CRITICAL, Notify(LEADER, "auto-forward no longer skips a twin")),
     # A `forward` that runs by hand reports to one node, and its problems also end when it does.
     "forward_stalled": _private(
         CRITICAL, Notify(NODE, "no `raftberry forward` reports a stall there", NOTIFY_AFTER_NS)
     ),
     "forward_refused": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports refusals there")),
     "forward_lost": _private(CRITICAL, Notify(NODE, "no `raftberry forward` reports lost readings there")),
-    "forward_twin": _private(CRITICAL, Notify(NODE, "no `raftberry forward` leaves out a twin there", NOTIFY_AFTER_NS)),
+    "forward_twin": _private(CRITICAL, Notify(NODE, "no `raftberry forward` skips a twin there", NOTIFY_AFTER_NS)),
     # Clocks and retention
     "clock_not_set": _public(OUTAGE, Notify(LEADER, "its clock is set", NOTIFY_AFTER_NS)),
     "clock_off": _public(WARNING, _IN_LOG),
@@ -205,7 +205,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     ),
     "alarm_sensor_silent": _private(CRITICAL, Notify(Route.ALARM)),
     "alarm_matches_nothing": _private(CRITICAL, Notify(LEADER, "no alarm's pattern is misread any more", CHORE_NS)),
-    "alarm_series_limit": _private(CRITICAL, Notify(LEADER, "no alarm leaves series out any more", NOTIFY_AFTER_NS)),
+    "alarm_series_limit": _private(CRITICAL, Notify(LEADER, "no alarm skips series any more", NOTIFY_AFTER_NS)),
     "alarm_outdated": _private(
         CRITICAL, Notify(LEADER, "it no longer reports an alarm on an old name or unit", CHORE_NS)
     ),
@@ -221,7 +221,7 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "spool_waiting": _public(WARNING, _WITH_MINORITY),
     "spool_failed": _public(CRITICAL, Notify(NODE, "its holding file works again")),
     "spool_full": _public(CRITICAL, Notify(NODE, "its holding file has space again")),
-    "spool_damaged": _public(CRITICAL, Notify(NODE, "its holding file no longer reports damage")),
+    "spool_damaged": _public(CRITICAL, Notify(NODE, "its holding file no longer reports corruption")),
     "wired_readings_lost": _private(CRITICAL, Notify(NODE, "it no longer reports lost wired readings")),
     "wired_not_carried": _private(CRITICAL, Notify(NODE, "no wired readings from before its join wait")),
     "wired_sensor_limit": _private(CRITICAL, Notify(NODE, "it reads all its wired sensors again")),
@@ -245,9 +245,9 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "source_session_yielded": _private(WARNING, Notify(NODE, "it no longer reports a second reader of the broker")),
     "source_is_own_broker": _private(WARNING),
     # The messages of both
-    "messages_set_aside": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT messages that were set aside")),
+    "messages_set_aside": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT messages that were discarded")),
     "series_dropped": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT values without a series")),
-    "series_protected": _private(CRITICAL, Notify(NODE, "it no longer reports left-out messages of limited users")),
+    "series_protected": _private(CRITICAL, Notify(NODE, "it no longer reports discarded messages of limited users")),
     "sensors_mixed": _private(CRITICAL, Notify(NODE, "it no longer reports several devices in one sensor")),
     "probes_moved": _private(CRITICAL, Notify(NODE, "it no longer reports a probe in the series of another")),
     "sender_time_off": _private(WARNING),

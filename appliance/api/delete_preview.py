@@ -93,7 +93,7 @@ async def check_cut_windows(node: AnyNode, deletes: list[Delete]) -> None:
             )
         raise ConditionFailed(
             f"the span cuts a window of a roll-up of {example} whose readings were dropped, so the window would "
-            f"go on counting deleted ones: nothing was deleted; {advice}, or hide the window with a correction"
+            f"keep counting deleted ones: nothing was deleted; {advice}, or hide the window with a correction"
         )
 
 

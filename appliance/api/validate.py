@@ -181,9 +181,7 @@ def step(
     if step_nano:
         raise InvalidArgument("step_nano", "set beside step; give one of them")
     if not has_aggregations:
-        raise InvalidArgument(
-            "step", "set without an aggregation; name one, or leave it out for raw readings"
-        )
+        raise InvalidArgument("step", "set without an aggregation; name one, or omit it for raw readings")
     try:
         width = parse_step(text[:NAMED_BYTES_MAX])
     except ValueError as error:

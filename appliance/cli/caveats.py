@@ -75,7 +75,7 @@ def _advice(connection: Connection, asked: QueryRequest, caveat: Caveat) -> str:
     found = [one for part in connection.collect(LIST_DESCRIPTIONS, request) for one in part.descriptions]
     if caveat.reason == Caveat.REASON_HELD:
         is_state = any(one.kind == device_pb2.KIND_STATE for one in found)
-        return "" if is_state or asked.as_chart else " Without --no-as-chart, silences are left out."
+        return "" if is_state or asked.as_chart else " Without --no-as-chart, silences are skipped."
     if caveat.reason == Caveat.REASON_FALL:
         restarts = any(one.meter_kind == device_pb2.METER_KIND_RESTARTING for one in found)
         return "" if restarts else " If it may run backwards: `series set SENSOR METRIC --kind net`."

@@ -98,7 +98,7 @@ COMMANDS: Final = {
     "forward": ("appliance.cli.data.forward:forward", "Send readings on to a larger database."),
     "auto-forward": (
         "appliance.cli.data.auto_forward:auto_forward",
-        "Have the cluster forward by itself; show how far it is.",
+        "Have the cluster forward automatically; show how far it is.",
     ),
     "backup": (
         "appliance.cli.cluster.backup:backup_command",
@@ -106,7 +106,7 @@ COMMANDS: Final = {
     ),
     "auto-backup": (
         "appliance.cli.cluster.auto_backup:auto_backup",
-        "Have a node write backups by itself; show the last one.",
+        "Have a node write backups automatically; show the last one.",
     ),
     "restore": ("appliance.cli.cluster.backup:restore_command", "Make a new cluster of one from a backup."),
     "verify": ("appliance.cli.cluster.verify:verify", "Check that all nodes hold the same data."),
@@ -275,7 +275,7 @@ def _report_error(error: Exception, arguments: Sequence[str]) -> int:
     elif isinstance(error, OSError):
         _print_error(f"{error.filename}: {error.strerror}" if error.filename else str(error))
     elif isinstance(error, UnicodeEncodeError) and (wrong := _first_non_utf8(arguments)):
-        _print_error(f"the argument '{wrong}' is not UTF-8, as names, patterns and labels are; type it anew")
+        _print_error(f"the argument '{wrong}' is not UTF-8, as names, patterns and labels are; type it again")
         return EXIT_USAGE
     else:
         _print_error(

@@ -410,9 +410,7 @@ def _check(config: Config) -> None:
 
 def _check_wired(wired: WiredOptions) -> None:
     if 0 < wired.every_ns < _WIRED_EVERY_MIN_NS:
-        raise ConfigurationError(
-            "wired.every: the shortest time between two reads is 1s; 0 switches them off"
-        )
+        raise ConfigurationError("wired.every: the shortest time between two reads is 1s; 0 disables them")
     if not Path(wired.sys).is_absolute():
         raise ConfigurationError(f"wired.sys: {wired.sys!r} is no absolute path, as in /sys")
 
@@ -470,7 +468,7 @@ def _check_addresses(addresses: Mapping[str, str], *, is_plaintext_allowed: bool
         seen[address] = what
         if not is_loopback(host) and not is_plaintext_allowed:
             raise ConfigurationError(
-                f"{what}: {address} can be reached from other machines, and founders named by initial_members have no "
+                f"{what}: {address} can be reached from other machines, and nodes named by initial_members have no "
                 "encryption and no identity check; start one node alone and let the others join (`raftberry invite`), "
                 "or allow it with --insecure (security.insecure = true), or listen on 127.0.0.1, or set "
                 "cluster.secret_file"
@@ -540,7 +538,7 @@ def _check_sizes(config: Config) -> None:
             raise ConfigurationError(f"{what}: {size_bytes} bytes is below the least, {least}")
     if storage.scrub_interval_ns and not storage.scrub_bytes_per_second:
         raise ConfigurationError(
-            'storage.scrub_rate: at 0 the check would never end; storage.scrub_interval = "0s" switches it off'
+            'storage.scrub_rate: at 0 the check would never end; storage.scrub_interval = "0s" disables it'
         )
     half = journal.base_bytes // 2
     for what, size_bytes in (

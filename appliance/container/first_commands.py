@@ -72,7 +72,9 @@ def run_first_commands(config: Config, join_line: str) -> int:
             parse_invite(invite).fingerprint
         )
         if not is_member and (status := run(["join", host, invite, "--wait", "100y", *connection_flags])):
-            note(f"this node has not joined: correct or remove {JOIN_VARIABLE}, and make the container anew")
+            note(
+                f"this node has not joined: correct or remove {JOIN_VARIABLE}, and create the container again"
+            )
             # A node that is open was in use before, as after a restore.
             return EXIT_OK if keyring.advertised_host else status
     is_open = bool(Keyring(config.data).advertised_host)

@@ -37,7 +37,7 @@ MESSAGE_BYTES_MAX: Final = 65_536
 EXIT_WRONG_CONFIGURATION: Final = 2
 
 IN_NO_CLUSTER: Final = (
-    "the node is in no cluster: it neither joined nor founded one, or was removed; the log says why"
+    "the node is in no cluster: it neither joined nor bootstrapped one, or was removed; the log says why"
 )
 
 

@@ -89,7 +89,7 @@ def _read(path: Path) -> tuple[int, int]:
     except FileNotFoundError:
         return 0, 0
     except (OSError, Fatal, struct.error):
-        log.warning("the count of written bytes begins anew, because %s is unreadable", path)
+        log.warning("the count of written bytes restarts, because %s is unreadable", path)
         return 0, 0
     return total_bytes, seconds
 

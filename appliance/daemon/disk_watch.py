@@ -41,7 +41,7 @@ def memory_problems(data: Path) -> list[Problem]:
         return []
     text = (
         f"the data directory is in memory ({memory}): this node loses all new readings when its machine restarts; "
-        "put the directory on a disk, or switch off the overlay file system"
+        "put the directory on a disk, or disable the overlay file system"
     )
     log.warning("%s", text)
     return [Problem("data_in_memory", text)]

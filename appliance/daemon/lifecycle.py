@@ -79,7 +79,7 @@ BOARD_CHANGE_SHOWN_NS: Final = 3_600 * SECOND_NS
 """How long the status shows that the board changed: enough to notice a clone, and no lasting problem."""
 
 BOARD_CHANGED: Final = (
-    "the board changed: this node goes on with the readings of its card, under a new cluster id; if the card is a "
+    "the board changed: this node continues with the readings of its card, under a new cluster id; if the card is a "
     f"clone and its original still runs, keep one cluster: {END_OTHER_CLUSTER}"
 )
 
@@ -271,10 +271,10 @@ class Lifecycle:
         salvage = salvage_advice(self.config.data)
         if serving is None or len(serving.directory.identity.members) < 2:
             return (
-                f"nobody else has this data: {salvage}. {restore_advice(self.config.data)} then goes on with "
-                "that, and sets the present data aside"
+                f"nobody else has this data: {salvage}. {restore_advice(self.config.data)} then continues with "
+                "that, and moves the present data to a folder"
             )
-        return f"{self._rejoin_advice(serving.directory.identity)}. If no other node is sound, {salvage}"
+        return f"{self._rejoin_advice(serving.directory.identity)}. If no other node is intact, {salvage}"
 
     def _rejoin_advice(self, identity: Identity) -> str:
         """Return the advice on how this quarantined node rejoins its cluster: by an automatic rebuild, or by hand."""
@@ -292,12 +292,12 @@ class Lifecycle:
         if folders := self._blocking_folders(identity):
             folder = folders[0]
             return (
-                f"it waits for you, because a rebuild would set its data aside, and {folder} holds such data already. "
-                f"If the cluster may lack some of those readings, type {save_advice(folder=folders[0])}. "
+                f"it waits for you, because a rebuild would move its data to a folder, and {folder} holds such "
+                f"data already. If the cluster may lack some of those readings, type {save_advice(folder=folders[0])}. "
                 f"After `{shell_command('sudo rm -r', folder)}` it is rebuilt"
             )
         return (
-            f"its peers rebuild it by themselves, from {delay_ns / 1e9:g} s on and once they have a majority"
+            f"its peers rebuild it automatically, from {delay_ns / 1e9:g} s on and once they have a majority"
         )
 
     def _blocking_folders(self, identity: Identity) -> list[Path]:
@@ -342,8 +342,8 @@ class Lifecycle:
         self._check_reachable(host)
         if keyring.authority is None:
             raise ConditionFailed(
-                "this cluster was founded by --initial-members and has no CA: nothing was changed; found it anew: "
-                "start one node alone, and let the others join"
+                "this cluster was bootstrapped by --initial-members and has no CA: nothing was changed; bootstrap "
+                "it again: start one node alone, and let the others join"
             )
         warning = self.serving.trust.opening_warning(sorted(self.parts.core.state.access.tokens))
         known = keyring.advertised_host
@@ -600,7 +600,7 @@ class Lifecycle:
 
 def _damaged_disk_text(marker: Path) -> str:
     return (
-        "the disk has damaged an old part of the log. No reading is lost, but the disk may be failing: take a "
+        "the disk has corrupted an old part of the log. No reading is lost, but the disk may be failing: take a "
         f"backup, and replace it. `{shell_command('sudo rm', str(marker))}` ends this warning"
     )
 

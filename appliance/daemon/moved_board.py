@@ -43,7 +43,7 @@ ALL_CLEAR_ROUNDS: Final = 600
 """The retries, one per second, of the notification that the wait is over: ten minutes for a failing target."""
 
 _RECOVER: Final = (
-    "`sudo raftberry recover` on the node with the highest last index goes on without the others"
+    "`sudo raftberry recover` on the node with the highest last index continues without the others"
 )
 _REUSE_CLONE: Final = f"give this machine a host name of its own if the member still runs; {REUSE}"
 _ADVICE: Final = {
@@ -56,7 +56,7 @@ _ADVICE: Final = {
         "it is an old clone: another node knows that this member has stored more. Put in the card that ran last, or "
         f"type {CONFIRM} on each new board: the others rebuild this one once they have a majority. Or {_RECOVER}"
     ),
-    Step.TWO_CARDS: "another board has a confirmed card of this member too: switch one of them off for good",
+    Step.TWO_CARDS: "another board has a confirmed card of this member too: switch one of them off permanently",
     Step.UNCONFIRMED: (
         "the others have no majority that could rebuild it. If this card ran last in the old board, and no clone of it "
         f"will start, type {CONFIRM} here and on each other new board: the cluster then returns with all readings. "
@@ -64,8 +64,8 @@ _ADVICE: Final = {
     ),
     Step.VOTERS_SILENT: (
         "the move is confirmed, and it votes again when the others have answered. It waits for {names}. If one has "
-        f"a new address, type here `sudo raftberry members update NAME --peer-address HOST:PORT`; if a card is gone "
-        f"for good, {_RECOVER}. If another node was recovered so, {REUSE}"
+        f"a new address, type here `sudo raftberry members update NAME --peer-address HOST:PORT`; if a card is "
+        f"permanently gone, {_RECOVER}. If another node was recovered so, {REUSE}"
     ),
     Step.VOTERS_UNCONFIRMED: f"the move is confirmed. Now type {CONFIRM} on {{names}}",
     Step.REQUEST_OPEN: "the move is confirmed, and it votes again when its request for a rebuild has run out",
@@ -201,7 +201,7 @@ class MovedBoard:
             self._end_wait("is rebuilt by its peers, in its new board")
         elif all(refusal.final for refusal in refusals):
             self._set_advice(
-                f"it stays out, because the cluster has gone on without it ({reason}); {_REUSE_CLONE}"
+                f"it stays out, because the cluster has continued without it ({reason}); {_REUSE_CLONE}"
             )
             self._stay_out()
         else:
@@ -239,7 +239,7 @@ class MovedBoard:
             case Step.LED if not delay_s:
                 return f"it waits for you (cluster.rebuild_after is 0): {by_hand(config.node.name)}"
             case Step.LED:
-                return f"its peers rebuild it by themselves, after {delay_s:g} s without its original"
+                return f"its peers rebuild it automatically, after {delay_s:g} s without its original"
             case Step.REBUILD:
                 return self.advice
         return _ADVICE[verdict.step].format(

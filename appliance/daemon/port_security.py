@@ -92,7 +92,7 @@ class Trust:
         if self.keyring.authority and not self.keyring.authority.is_of(self._cluster_id):
             # The CA has served an earlier cluster, and a token's stored hash does not show its fingerprint.
             return (
-                f"these tokens go on working if they were made while the cluster was encrypted: {names}. "
+                f"these tokens keep working if they were made while the cluster was encrypted: {names}. "
                 f"A program with another one needs TLS now: give it {remedy}"
             )
         return (
@@ -133,9 +133,9 @@ class Trust:
         if not self.keyring.has_material:
             raise ConfigurationError(
                 f"client.address {self._config.client.address} or peer.address {self._config.peer.address} can be "
-                "reached from other machines, and this cluster has no certificates, because it was founded by "
-                "--initial-members; allow it with --insecure (security.insecure = true), or found it anew: start one "
-                "node alone and let the others join (`raftberry invite`)"
+                "reached from other machines, and this cluster has no certificates, because it was bootstrapped by "
+                "--initial-members; allow it with --insecure (security.insecure = true), or bootstrap it again: "
+                "start one node alone and let the others join (`raftberry invite`)"
             )
         self.peer_credentials = PeerCredentials(
             lambda: self.keyring.material, self._cluster_id, superseded=self._superseded

@@ -178,7 +178,7 @@ async def _finish_pending_join(lifecycle: Lifecycle) -> bool:
     if intent.is_rebuild:
         reason = (
             "quarantined: this node is in doubt about its data, and asks its peers to rebuild it until they have a "
-            "majority and do; nothing is given up before. If no other node is sound, "
+            "majority and do; nothing is given up before. If no other node is intact, "
             f"{salvage_advice(lifecycle.config.data)}"
         )
         if not lifecycle.has_served:
@@ -399,7 +399,7 @@ async def _join_cluster(lifecycle: Lifecycle, serving: Serving) -> bool:
     if identity.cluster_id == 0:
         own = Founder(config.node.name, identity.member_id, config.founders)
         exchange = found_cluster(own, serving.desk, rng=serving.rng)
-        reason = "waiting for the other founders: no cluster exists yet"
+        reason = "waiting for the other initial members: no cluster exists yet"
         founding = await stand_by_during(lifecycle, config, exchange, Role.FOUNDING, reason)
         if founding is None:
             return False
@@ -602,7 +602,7 @@ def _reload_on_hangup(lifecycle: Lifecycle, serving: Serving, parts: Parts) -> N
         # Later serving phases keep the reloaded values. A join may have renamed the node since this one.
         lifecycle.config = config.named(lifecycle.config.node.name)
         if needs_larger_maps(options, serving.directory.options):
-            log.warning("the new sizes need larger maps: journal and store are opened anew")
+            log.warning("the new sizes need larger maps: journal and store are reopened")
             lifecycle.restart()
         else:
             parts.core.reconfigure(node_options(config, serving.directory.options))

@@ -193,7 +193,7 @@ async def stand_by_in_quarantine(lifecycle: Lifecycle, doubt: str) -> None:
     """
     reason = (
         f"quarantined: {doubt}. If no other node has its readings, {salvage_advice(lifecycle.config.data)}, "
-        f"and {restore_advice(lifecycle.config.data)} goes on with that. Otherwise, {REJOIN}"
+        f"and {restore_advice(lifecycle.config.data)} continues with that. Otherwise, {REJOIN}"
     )
     log.critical("%s", reason)
     lifecycle.notify_quarantine(reason)

@@ -195,7 +195,7 @@ class Forwarder:
         except errors.Overloaded as error:
             if self._retry_s == -math.inf:
                 self._say(
-                    f"the position cannot be stored: {error}. Forwarding goes on, and a restart repeats readings"
+                    f"the position cannot be stored: {error}. Forwarding continues, and a restart repeats readings"
                 )
             self._retry_s = time.monotonic() + RETRY_S
 

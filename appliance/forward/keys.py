@@ -95,7 +95,7 @@ def claim_name(keys: Keys, name: str, destination: str, *, say: Callable[[str], 
             return find_name(keys, name, destination)
         if keys.get(f"{KEY_PREFIX}{name}") is not None:
             say(
-                f"the stored position {name} names no database: going on from it. If it was for another "
+                f"the stored position {name} names no database: continuing from it. If it was for another "
                 "database or other readings, run once with --from 1970-01-01"
             )
     return find_name(keys, name, destination)

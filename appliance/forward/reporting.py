@@ -30,7 +30,7 @@ COUNTED_BYTES_MAX: Final = 8 * MIB
 COUNTED_LINE_BYTES: Final = 200
 """The memory for the hashes of the last refused lines, and that of one."""
 
-RESEND_ADVICE: Final = "When you have mended the cause, send them again with --from TIME"
+RESEND_ADVICE: Final = "When you have fixed the cause, send them again with --from TIME"
 
 
 class Totals(Struct):
@@ -146,7 +146,7 @@ class Reporter:
         if self._series_changes.allows(self._monotonic()):
             self.say(
                 f"{self.receiver} refuses all readings of {_name(key)}: {self.reason(refusal)}. "
-                "They wait in the cluster, and the other series go on."
+                "They wait in the cluster, and the other series continue."
             )
 
     def series_taken(self, key: SeriesKey) -> None:
@@ -184,7 +184,7 @@ class Reporter:
         for unfit, count in self._left_out.items():
             self.say(f"readings not sent for being {unfit.value}: {count:,}")
         if self._refusals.count:
-            self.say(f"readings that the receiver refused for good: at least {self.refused_count:,}")
+            self.say(f"readings that the receiver permanently refused: at least {self.refused_count:,}")
         elif causes := "; ".join(map(cause_text, self.totals.refusal_causes)):
             self.say(
                 f"the receiver lacks readings that it refused in earlier runs: {causes}. {RESEND_ADVICE}"
@@ -251,7 +251,7 @@ class Reporter:
         text = f"{skipped.lines[0].strip()}: {reason}" if len(skipped.lines) == 1 else reason
         count = self._refusals.count
         times = f", {count:,} times so far" if count > REFUSALS_SHOWN else ""
-        self.say(f"{self.receiver} refuses readings for good{times}: {text}")
+        self.say(f"{self.receiver} permanently refuses readings{times}: {text}")
         if count == REFUSALS_SHOWN:
             self.say("further refusals are counted, and one is shown every ten minutes")
 

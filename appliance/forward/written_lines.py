@@ -125,8 +125,8 @@ class WrittenLineFormat(LineFormat):
             if prefix not in self._reported:
                 self._reported.add(prefix)
                 self._say(
-                    f"the lines of {prefix}* go on without the tag {PREFIX_TAG}; if another database begins to write "
-                    "equal lines, restart this command with --from"
+                    f"the lines of {prefix}* are forwarded without the tag {PREFIX_TAG}; if another database "
+                    "begins to write equal lines, restart this command with --from"
                 )
             return origins
         if prefix not in self._reported:

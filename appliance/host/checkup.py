@@ -153,7 +153,7 @@ def check_sync(directory: Path) -> Finding:
     worst = max(latencies)
     found = f"fdatasync of 4 KiB: median {median * 1000:.1f} ms, worst of {SYNCS} {worst * 1000:.1f} ms"
     if median >= BAD_SYNC_S:
-        return Finding(Harm.STOPS, "disk", found, "elections will happen by themselves; replace the card")
+        return Finding(Harm.STOPS, "disk", found, "elections will happen without a failure; replace the card")
     if median >= SLOW_SYNC_S:
         return Finding(
             Harm.SLOWS, "disk", found, "every write waits this long; use a faster card (A2) or an SSD"
@@ -250,7 +250,7 @@ def check_wifi(interface: str, is_saving: bool | None) -> Finding:
         Harm.SLOWS,
         "wi-fi",
         f"{interface} saves power: its delays pass the election timeout",
-        "use a cable, or switch it off for good: `printf '[connection]\\nwifi.powersave=2\\n' | sudo tee "
+        "use a cable, or disable it permanently: `printf '[connection]\\nwifi.powersave=2\\n' | sudo tee "
         "/etc/NetworkManager/conf.d/wifi-powersave.conf`, and reboot; without NetworkManager, run "
         f"`iw dev {shell_word(interface)} set power_save off` at each boot",
     )
@@ -283,7 +283,7 @@ def check_pages(data: Path) -> Finding:
             "page size",
             found,
             "they take more space and each commit writes more; the next start makes a new journal if there is enough "
-            "free space; the store is made anew when this node joins anew or a backup is restored",
+            "free space; the store is recreated when this node joins again or a backup is restored",
         )
     return Finding(Harm.NONE, "page size", f"{PAGE_BYTES // KIB} KiB")
 
@@ -334,4 +334,4 @@ def check_certificate(expires_unix_nano: int, now_unix_nano: int) -> Finding:
     if days < CERTIFICATE_DAYS_LEAST:
         advice = "it should have been renewed long before: see the clock, and the node's log; then restart it"
         return Finding(Harm.STOPS, "certificate", found, advice)
-    return Finding(Harm.NONE, "certificate", "this node's is valid, and is renewed by itself")
+    return Finding(Harm.NONE, "certificate", "this node's is valid, and is renewed automatically")

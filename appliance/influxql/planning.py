@@ -153,7 +153,7 @@ class Planner:
                     raise
                 # Perhaps only a `*` among the columns stands for the tag.
                 self._left_out.add(cause.key)
-                self.warnings.append(f"a column is left out: {error}")
+                self.warnings.append(f"a column is skipped: {error}")
                 self.keys.clear()
             else:
                 return plan

@@ -86,7 +86,7 @@ class SetAsideTopics:
     def describe(self) -> str:
         """Return the status text about topics whose messages were set aside, or "" if there are none."""
         parts = [f"{count} from {topic} ({reason})" for topic, (count, reason) in self._topics.newest_first()]
-        return f"mqtt: messages were set aside and not stored: {', '.join(parts)}" if parts else ""
+        return f"mqtt: messages were discarded: {', '.join(parts)}" if parts else ""
 
 
 class DroppedSeries:
@@ -168,7 +168,7 @@ class ProtectedSeries:
         if not parts:
             return ""
         return (
-            f"mqtt: messages of limited users were left out: {first_few(parts)}. To allow one, give its user a filter "
+            f"mqtt: messages of limited users were discarded: {first_few(parts)}. To allow one, give its user a filter "
             "that matches the series' name, beside its others, with “raftberry mqtt user set”"
         )
 
@@ -223,7 +223,7 @@ class MixedSensors:
             texts.append(
                 f"the items of lists have more than {LABELS_MAX} names, so further ones may share a series: "
                 f"{', '.join(map(_shown, topics))}. Declare the key that names them with "
-                f"`{_declaring(topics[0], 'KEY')}`, or leave out --name if they are rows of one series. {_RENAMING}"
+                f"`{_declaring(topics[0], 'KEY')}`, or omit --name if they are rows of one series. {_RENAMING}"
             )
         return f"mqtt: {'; '.join(texts)}" if texts else ""
 
@@ -242,7 +242,7 @@ def _with_declaration(found: RecentEntries[str, str], is_undeclared: Callable[[s
     topic, path = paths[0]
     return (
         f"{listed}. To keep them apart, type `{_declaring(topic, path.rpartition('.')[2])}`. {_RENAMING}. "
-        "If it is one device, leave out --name"
+        "If it is one device, omit --name"
     )
 
 

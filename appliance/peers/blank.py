@@ -15,7 +15,7 @@ from appliance.model import ClusterId, Member, MemberId
 from appliance.peers.founding import Founder, FounderResponse, Founding, FoundingDesk, decide_founding
 from appliance.util.shell import shell_command
 
-WAITING = "waiting for the other founders"
+WAITING = "waiting for the other initial members"
 
 
 class Place(Struct, frozen=True):
@@ -60,7 +60,7 @@ def next_step(
         return founding
     return (
         f"{WAITING}: {', '.join(differing or responses)} must still confirm the members. If this lasts, they do not "
-        "reach every founder, or two devices have one name: see `raftberry status` there"
+        "reach every initial member, or two devices have one name: see `raftberry status` there"
     )
 
 

@@ -254,8 +254,8 @@ def _check_founders(own: Founder, response: FounderResponse) -> None:
     theirs = set(response.founders)
     if ours != theirs:
         raise ConfigurationError(
-            f"{response.name} founds with other initial members: only here: {_listed(ours - theirs)}; "
-            f"only there: {_listed(theirs - ours)}; give every founder the same --initial-members "
+            f"{response.name} bootstraps with other initial members: only here: {_listed(ours - theirs)}; "
+            f"only there: {_listed(theirs - ours)}; give every node the same --initial-members "
             "(cluster.initial_members)"
         )
 

@@ -70,7 +70,7 @@ async def found_cluster(
         if missing != waiting_for:
             waiting_for = missing
             missing_text = ", ".join(f"{name} at {own.addresses[name]}" for name in missing)
-            log.info("founding the cluster: waiting for %s", missing_text)
+            log.info("bootstrapping the cluster: waiting for %s", missing_text)
         await asyncio.sleep(ROUND_PAUSE_S * rng.uniform(0.5, 1.0))
 
 

@@ -62,5 +62,5 @@ def load_authority(file: Path, runtime_directory: str = "") -> Authority:
         raise ConfigurationError(f"{file} holds no cluster's secret, or only a part: {remedy}") from error
     authority = derive_authority(secret.secret)
     if authority.fingerprint != secret.fingerprint:
-        raise ConfigurationError(f"the secret {file} is damaged: {remedy}")
+        raise ConfigurationError(f"the secret {file} is corrupt: {remedy}")
     return authority

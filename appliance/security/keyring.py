@@ -160,7 +160,7 @@ class Keyring:
         """
         if not self.has_material and any((self.path / one).exists() for one in (AUTHORITY_FILE, NODE_FILE)):
             raise self._refusal(
-                NODE_FILE if self.authority else AUTHORITY_FILE, "is damaged: it is empty or missing"
+                NODE_FILE if self.authority else AUTHORITY_FILE, "is corrupt: it is empty or missing"
             )
 
     @contextmanager
@@ -168,7 +168,7 @@ class Keyring:
         try:
             yield self.path / name
         except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
-            raise self._refusal(name, f"is damaged: {error}") from error
+            raise self._refusal(name, f"is corrupt: {error}") from error
         except OSError as error:
             raise self._refusal(name, f"cannot be read: {error.strerror}") from error
 

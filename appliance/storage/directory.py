@@ -646,7 +646,7 @@ def _check_identity(path: Path, found: Identity, expected: Identity) -> None:
         )
     if expected.founders and found.founders and found.founders != expected.founders:
         raise DataDirectoryRefused(
-            f"{path} belongs to a cluster founded by {', '.join(found.founders)}, "
-            f"--initial-members names {', '.join(expected.founders)}: another cluster; name the founders "
-            f"as at the first start, or another directory with --data"
+            f"{path} belongs to a cluster bootstrapped by {', '.join(found.founders)}, "
+            f"--initial-members names {', '.join(expected.founders)}: another cluster; name the "
+            f"initial members as at the first start, or another directory with --data"
         )

@@ -85,7 +85,7 @@ class _File:
             or lower <= PAGE_HEADER.size
             or depth > DEPTH_MAX
         ):
-            raise ValueError("the page is damaged, or was used again")
+            raise ValueError("the page is corrupt, or was used again")
         offsets = struct.unpack_from(f"<{(lower - PAGE_HEADER.size) // 2}H", page, PAGE_HEADER.size)
         # The first key of a branch means nothing.
         first = bisect_left(offsets, start, lo=1, key=partial(_key_at, page)) - 1

@@ -182,7 +182,7 @@ class TreeWalk:
             low, middle, high, key_bytes = NODE.unpack_from(page, offset)
             key_end = offset + NODE.size + key_bytes
             if key_end > len(page):
-                raise self._damage(f"page {number} has a damaged node")
+                raise self._damage(f"page {number} has a corrupt node")
             children.append(low | middle << 16 | high << 32)
             keys.append(page[offset + NODE.size : key_end])
         return children, keys
@@ -200,7 +200,7 @@ class TreeWalk:
             elif flags == 0 and key_end + size_bytes <= len(page):
                 leaf.inline.append((key, page[key_end : key_end + size_bytes]))
             else:
-                raise self._damage(f"page {number} has a damaged node")
+                raise self._damage(f"page {number} has a corrupt node")
         return leaf, keys
 
     def _read_overflow(self, values: Sequence[LargeValue]) -> Iterator[tuple[LargeValue, bytes, int]]:
@@ -269,7 +269,7 @@ class TreeWalk:
                 )
 
     def _damage(self, finding: str) -> CorruptData:
-        return CorruptData(self._where, f"damaged or cut short: {finding}; {REBUILD_HINT}")
+        return CorruptData(self._where, f"corrupt or cut short: {finding}; {REBUILD_HINT}")
 
 
 def read_exactly(descriptor: int, offset: int, size_bytes: int, *, where: str) -> bytes:

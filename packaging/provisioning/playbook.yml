@@ -26,7 +26,7 @@
     ends_dry_run: "{{ ansible_check_mode and nodes | rejectattr('serves') | list | length > 0 }}"
     dead_voters: "{{ node.absent_voters | difference(groups.raftberry) | sort }}"
     removal_recipe: >-
-      These voters are neither connected nor in the inventory: {{ dead_voters | join(', ') }}. If they are gone for good,
+      These voters are neither connected nor in the inventory: {{ dead_voters | join(', ') }}. If they are permanently gone,
       type on a member: {% for name in dead_voters %}`sudo raftberry members remove {{ name | quote }}` {% endfor %}
     emptying_recipe: >-
       To keep only its readings, type `sudo raftberry backup before.backup && sudo systemctl stop raftberry &&
@@ -152,7 +152,7 @@
       run_once: true
     # The hosts left out would keep the old secret, and the recipe could tell the owner to discard their cluster.
     - name: Refuse a new secret for only some hosts
-      ansible.builtin.fail: { msg: "raftberry_new_secret needs all hosts: nothing was changed. Leave out --limit." }
+      ansible.builtin.fail: { msg: "raftberry_new_secret needs all hosts: nothing was changed. Omit --limit." }
       when: permits_new_secret and groups.raftberry is not subset(ansible_play_hosts_all)
       run_once: true
     - name: Read the state of the service
@@ -227,8 +227,8 @@
         msg: >-
           The node on {{ inventory_hostname }} is in use, in a cluster that is not from this secret: nothing was changed.
           {{ emptying_recipe if node.members | length == 1 else '' }}
-          To {{ 'let it join anew' if serving else 'keep its settings too' }}, run the playbook with
-          `-e raftberry_new_secret=true`, which gives it the files, and says how to go on.
+          To {{ 'let it join again' if serving else 'keep its settings too' }}, run the playbook with
+          `-e raftberry_new_secret=true`, which gives it the files, and says how to continue.
       when: keeps_own_cluster and not permits_new_secret
     - name: Refuse files with which a node would not start
       ansible.builtin.fail:
@@ -389,7 +389,7 @@
     - name: Say how a node in use gets the new secret's cluster
       ansible.builtin.debug:
         msg: >-
-          {{ inventory_hostname }} has the new files, but goes on with its old CA, so this run ends here.
+          {{ inventory_hostname }} has the new files, but continues with its old CA, so this run ends here.
           {% if serving %}Type `sudo systemctl stop raftberry` and `sudo raftberry join {{ serving[0] }} --discard-data`
           on it. `sudo raftberry status` then says how to import its readings.
           {% else %}Type `sudo raftberry backup before.backup` on one HOST that has the data, and
@@ -404,7 +404,7 @@
     - *look
     - name: Refuse to wait for a node that has kept its own cluster
       ansible.builtin.fail:
-        msg: "The node on {{ inventory_hostname }} was in use, and goes on alone. {{ emptying_recipe }}"
+        msg: "The node on {{ inventory_hostname }} was in use, and keeps running alone. {{ emptying_recipe }}"
       when: node.is_foreign and not serving
     - *check_members
     # Without --discard-data, this fails on a node that has data. One in quarantine is rebuilt by itself.

@@ -85,12 +85,12 @@ def test_members_of_a_node_that_knows_no_cluster_exits_with_3_and_says_why(
 ) -> None:
     node.answers["ListMembers"] = cluster_pb2.ListMembersResponse()
     node.answers["GetStatus"] = cluster_pb2.GetStatusResponse(
-        name="node-1", alarms=["waiting for the other founders"]
+        name="node-1", alarms=["waiting for the other initial members"]
     )
     for arguments in (("members",), ("members", "list", "-o", "json")):
         result = raftberry(*arguments)
         assert (result.status, result.out) == (3, "")
-        assert "node-1 knows no members of a cluster: waiting for the other founders" in result.err
+        assert "node-1 knows no members of a cluster: waiting for the other initial members" in result.err
 
 
 @pytest.mark.usefixtures("nodes")

@@ -286,7 +286,9 @@ def test_only_the_reading_that_is_refused_is_lost_and_the_log_names_it(caplog):
         assert stems(node) == sorted(
             f"temperature,sensor=kitchen value={number}.0" for number in range(20) if number != 13
         )
-    refused = [record.getMessage() for record in caplog.records if "refused for good" in record.getMessage()]
+    refused = [
+        record.getMessage() for record in caplog.records if "refused permanently" in record.getMessage()
+    ]
     assert len(refused) == 1
     assert "value=13.0" in refused[0]
 

@@ -110,7 +110,7 @@ def test_a_damaged_file_is_salvaged_and_a_foreign_one_is_named_and_left(node, tm
         client.flush(LONG_S)
         assert (client.waiting, stored(node)) == (0, 18_000)
     assert "spool-notes.db cannot be opened" in caplog.text
-    assert "is damaged" in caplog.text
+    assert "is corrupt" in caplog.text
     assert (tmp_path / "spool-notes.db").read_text() == "my notes"
 
 

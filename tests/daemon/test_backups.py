@@ -335,10 +335,10 @@ async def test_a_damaged_backup_makes_space_before_an_older_sound_one_and_is_nam
     for _ in range(3):
         await home.later(DAY_NS)
     damage(damaged := home.files[1])
-    assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
+    assert f"a backup was found corrupt: {damaged};" in await home.later(DAY_NS)
     assert home.days == [1, 3, 4]
     home.restart(keep=7)
-    assert f"a backup was found damaged: {damaged};" in await home.later()
+    assert f"a backup was found corrupt: {damaged};" in await home.later()
 
 
 @pytest.mark.parametrize("harm", [damage, lambda file: os.truncate(file, 9)], ids=["end", "header"])
@@ -348,7 +348,7 @@ async def test_a_damaged_backup_is_named_until_the_owner_deletes_it(home, harm):
     harm(damaged := home.files[0])
     home.restart(keep=7)
     for _ in range(2):
-        assert f"a backup was found damaged: {damaged};" in await home.later(DAY_NS)
+        assert f"a backup was found corrupt: {damaged};" in await home.later(DAY_NS)
     for file in home.backups.problem().split("`")[1].removeprefix("sudo rm -f").split():
         await asyncio.to_thread(Path(file).unlink, missing_ok=True)
     assert await home.later() == ""

@@ -55,7 +55,7 @@ def test_a_damaged_file_of_a_member_is_named_with_the_way_out(
     file = keyring.path / name
     sound = file.read_bytes()
     file.write_bytes(content)
-    with pytest.raises(DataDirectoryRefused, match=f"{file} is damaged.*{way_out}"):
+    with pytest.raises(DataDirectoryRefused, match=f"{file} is corrupt.*{way_out}"):
         Trust(config, Keyring(tmp_path), IDENTITY).prepare(members)
     file.write_bytes(sound)
     keyring.node_file.unlink()

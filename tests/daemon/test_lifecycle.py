@@ -57,7 +57,7 @@ def lifecycle(tmp_path: Path, size: int, *, rebuild_after: str = "30s", refusal:
 @pytest.mark.parametrize(
     ("made", "words"),
     [
-        ({"size": 3}, "its peers rebuild it by themselves, from 30 s on"),
+        ({"size": 3}, "its peers rebuild it automatically, from 30 s on"),
         ({"size": 1}, "nobody else has this data: `sudo raftberry backup --data "),
         (
             {"size": 3, "rebuild_after": "0s"},

@@ -183,7 +183,7 @@ def test_a_large_file_is_walked_after_an_unclean_end_until_it_passes(tmp_path, m
         assert getattr(directory, part)
         shutil.copytree(directory.path, tmp_path / "crashed/data")
     for _ in range(2):
-        with open_directory(tmp_path / "crashed") as directory, pytest.raises(CorruptData, match="damaged"):
+        with open_directory(tmp_path / "crashed") as directory, pytest.raises(CorruptData, match="corrupt"):
             getattr(directory, part)
 
 

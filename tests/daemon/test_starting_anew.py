@@ -183,7 +183,7 @@ async def test_a_member_starts_with_its_ca_and_a_problem_if_the_secret_cannot_be
     (tmp_path / "secret").unlink()
     with opened(config) as directory:
         (problem,) = take_secret(config, directory.identity)
-    assert "goes on with the CA that it has" in problem.text
+    assert "continues with the CA that it has" in problem.text
     assert Keyring(config.data).authority.is_of(ClusterId(7))
 
 

@@ -186,7 +186,7 @@ def test_refusals_that_go_on_are_still_shown_from_time_to_time():
     for number, clock[0] in enumerate([0] * 30 + [600]):
         lines = [f"m value={value} {number}\n" for value in (1, 2)]
         reporter.answered(Outcome(0, skipped=[Skipped(Refused(BAD, "partial write"), lines)]))
-    assert said[REFUSALS_SHOWN + 1 :] == ["big refuses readings for good, 31 times so far: partial write"]
+    assert said[REFUSALS_SHOWN + 1 :] == ["big permanently refuses readings, 31 times so far: partial write"]
 
 
 def test_a_partial_write_that_is_sent_again_with_more_lines_counts_the_new_refusals():

@@ -170,7 +170,7 @@ async def test_a_refusal_replaces_an_older_error_and_is_named_in_the_problem(nod
     assert node.forward_reports.status_of("centre").cause == "other_type"
     (text,) = (one.text for one in node.status().problems if one.code == "auto_forward_refused")
     assert "(a/m: the token may not write that series; b/m: it holds another type in that field)" in text
-    assert "for good (their time is in 1970, as from a clock that is not set)" in text
+    assert "permanently (their time is in 1970, as from a clock that is not set)" in text
     keeper.note("centre", ForwardStatus(resent_unix_nano=NOW_NS + 1), NOW_NS)
     assert "auto_forward_refused" not in {one.code for one in node.status().problems or ()}
 

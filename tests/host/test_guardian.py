@@ -132,7 +132,7 @@ def test_a_process_of_another_user_is_named_while_it_still_runs(cause, outcome):
         pid, said = sorted(process.stdout.readline() for _ in range(2))
         assert f"process {int(pid)} belongs to another user, so it {outcome}" in said
         assert is_running(int(pid))
-        last_words = "the lock is no longer held. The program went on without it, and has now ended\n"
+        last_words = "the lock is no longer held. The program kept running without it, and has now ended\n"
         assert process.communicate("\n")[0] == (last_words if cause == "loss" else "")
 
 

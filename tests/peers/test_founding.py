@@ -177,7 +177,7 @@ def test_a_differing_list_hides_no_other_reason_to_wait() -> None:
     }
     desk = FoundingDesk("node-1", IDS["node-1"], sorted(ADDRESSES))
     reason = next_step(founder("node-1"), desk, results, pytest.fail)
-    assert "node-2 founds with other initial members" in reason
+    assert "node-2 bootstraps with other initial members" in reason
     assert "node-3 at pi-3.local:7441 has another secret" in reason
 
 

@@ -188,7 +188,7 @@ def test_it_moves_over_from_forward_takes_a_new_token_and_repeats_only_on_reques
     assert (shown(node)["state"], shown(node)["waiting"]) == ("failing", 1)
     assert "status 401" in auto_forward(node, *on, token="third", status=5)
     said = auto_forward(node, *on, token="second")
-    assert "it goes on from its position" in said
+    assert "it continues from its position" in said
     wait_for(
         "the reading that waited", lambda: len(receiver.lines) == 3 and shown(node)["state"] == "up to date"
     )
@@ -213,7 +213,7 @@ def test_a_restored_cluster_says_that_it_goes_on_and_does(
         done = raftberry(
             "restore", str(tmp_path / "one.backup"), "--data", str(spare.data), "--name", "spare"
         )
-        assert f"goes on forwarding its readings to big (http://127.0.0.1:{receiver.port})" in done.stderr
+        assert f"keeps forwarding its readings to big (http://127.0.0.1:{receiver.port})" in done.stderr
         spare.serve()
         write(spare, "hall", "new", [1.0])
         wait_for("both readings", lambda: len(receiver.lines) == 2)
@@ -225,7 +225,7 @@ def test_a_forward_by_hand_reports_a_refusal_until_it_is_killed(node: Node, rece
     receiver.answer = lambda lines: conflict if "=1.0 " in "".join(lines) else TAKEN
     write(node, "hall", "temperature", [1.0, 2.0], [1, 2])
     with Command("forward", receiver.url, "-e", node.client_address):
-        node.wait_problem("the receiver has refused at least 1 reading for good")
+        node.wait_problem("the receiver has refused at least 1 reading permanently")
         assert "it holds another type in that field" in node.problems()
     wait_for("the problem to end", lambda: "forward" not in node.problems())
 

@@ -68,10 +68,10 @@ def test_damaged_keys_close_only_the_tls_port(node: Node) -> None:
     keys.mkdir(parents=True)
     (keys / "authority.pem").write_text("damaged")
     set_broker(node, on=True)
-    node.wait_problem("is damaged")
+    node.wait_problem("is corrupt")
     wait_for("a connection", lambda: answer_to_connect(node.broker_address) == ACCEPTED)
     (keys / "authority.pem").unlink()
-    wait_for("the problem to end", lambda: "is damaged" not in node.problems())
+    wait_for("the problem to end", lambda: "is corrupt" not in node.problems())
 
 
 @pytest.mark.parametrize(("version", "qos"), [("mqttv31", "1"), ("mqttv311", "2"), ("mqttv5", "1")])
@@ -110,7 +110,7 @@ def test_a_bare_text_is_stored_unlike_one_in_json_and_all_is_delivered(serving: 
         device.publish(*message)
     assert [device.receive() for _ in messages] == messages
     assert latest_of(serving, "text/*") == {"text/named/mode": "heat", "text/other/mode": "heat"}
-    assert "set aside" not in serving.problems()
+    assert "were discarded" not in serving.problems()
 
 
 def test_topics_narrow_the_readings_without_ending_a_connection(serving: Node, device: Device) -> None:

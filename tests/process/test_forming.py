@@ -84,7 +84,7 @@ def test_an_invite_does_not_call_tokens_refused_that_may_know_the_kept_ca(start_
     assert not first.wait_status().secured
     said = first.command("invite", "--host", "127.0.0.1").stderr
     assert "refused from now on" not in said
-    assert "go on working if they were made while the cluster was encrypted: pump." in said
+    assert "keep working if they were made while the cluster was encrypted: pump." in said
 
 
 def test_the_first_invite_names_old_tokens_and_one_for_a_new_host_awaits_its_certificate(
@@ -144,7 +144,7 @@ def test_a_join_continues_after_the_process_was_killed(start_cluster) -> None:
     invite = first.invite()
     first.kill()
     began = second.join(first, invite, "--wait", "1s", status=1)
-    assert "goes on by itself" in began.stderr
+    assert "continues in the background" in began.stderr
     intent = second.data / SECURITY_DIRECTORY / JOIN_FILE
     assert intent.exists()
     second.kill()

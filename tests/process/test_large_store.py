@@ -101,4 +101,4 @@ def test_a_cluster_grows_past_its_maps_and_sends_a_snapshot(start_cluster):
     cluster.wait_equal_state()
     assert "installed" in absent.log
     assert all(node.wait_status().store_size_bytes > MAP_BYTES for node in cluster)
-    assert all("opened anew with a larger one" in node.log for node in cluster.others(absent))
+    assert all("reopened with a larger one" in node.log for node in cluster.others(absent))

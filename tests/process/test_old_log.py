@@ -26,11 +26,11 @@ def test_a_single_node_trims_a_damaged_old_entry_and_reports_its_disk(start_clus
             file.write(bytes(8))
     if not is_running:
         node.start()
-    node.wait_problem("the disk has damaged an old part of the log")
+    node.wait_problem("the disk has corrupted an old part of the log")
     node.command("kv", "put", "new", "1")
     assert key_of(node.channel, "note").value == mark.encode()
     (node.data / "DISK_DAMAGED").unlink()
-    assert "damaged" not in node.problems()
+    assert "corrupt" not in node.problems()
 
 
 def test_a_node_that_mends_its_log_shows_its_progress_and_a_stop_leaves_the_log_as_it_is(tmp_path):
@@ -46,13 +46,13 @@ def test_a_node_that_mends_its_log_shows_its_progress_and_a_stop_leaves_the_log_
         file.write_bytes(file.read_bytes().replace(mark.encode(), bytes(len(mark))))
         hold.touch()
         node.start()
-        status = node.wait_problem("the search for the damage is ")
+        status = node.wait_problem("the search for the corruption is ")
         assert (status.problems[0].code, "% done" in status.alarms[0]) == ("starting", True)
         assert node.terminate() == 0
         assert not (node.data / "DISK_DAMAGED").exists()
         node.start()
-        node.wait_problem("the search for the damage is ")
+        node.wait_problem("the search for the corruption is ")
         hold.unlink()
-        node.wait_problem("the disk has damaged an old part of the log")
+        node.wait_problem("the disk has corrupted an old part of the log")
         node.wait_serving()
         assert key_of(node.channel, "note").value == mark.encode()

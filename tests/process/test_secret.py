@@ -117,7 +117,7 @@ def test_a_wrong_secret_and_another_list_are_named_and_can_be_mended(
     second.wait_problem(f"n1 at {first.peer_address} has another secret")
     third.initial_members = third.initial_members.replace("n2=", "n4=")
     third.start()
-    first.wait_problem("n3 founds with other initial members: only here: n2; only there: n4")
+    first.wait_problem("n3 bootstraps with other initial members: only here: n2; only there: n4")
     for node in (second, third):
         node.kill()
         node.settings, node.initial_members = dict(first.settings), first.initial_members

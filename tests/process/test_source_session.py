@@ -57,7 +57,7 @@ def test_the_session_outlasts_a_new_board_a_recovery_a_join_and_a_superseding_re
     first.command("backup", file)
     second.kill()
     said = on_directory(second, "restore", file, "--replace", "--keep-ca")
-    assert "n1 will stand by for good" in said
+    assert "n1 will stand by permanently" in said
     first.kill()
     devices.publish()
     second.serve()

@@ -96,7 +96,7 @@ def test_readyz_explains_that_a_node_waits_for_its_founders(
             return None
 
     text = wait_for("the web port", reason, timeout_s=60)
-    assert text.startswith("not ready: this node is founding: waiting for the other founders")
+    assert text.startswith("not ready: this node is founding: waiting for the other initial members")
     assert metric(node, "raftberry_role")[frozenset({("role", "founding")})] == 1
 
 

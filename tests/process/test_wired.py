@@ -60,7 +60,7 @@ def test_wired_readings_go_with_their_node_into_a_cluster_through_a_crash(
     assert (status.series_count, status.reading_count) == (0, 0)
     first.kill()
     began = second.join(first, invite, "--wait", "1ms", status=None)
-    assert "goes on by itself" in began.stderr
+    assert "continues in the background" in began.stderr
     assert "this node's own alarms end with the join" in began.stderr
     second.kill()
     second.start()

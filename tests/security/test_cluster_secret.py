@@ -40,7 +40,7 @@ def test_a_secret_gives_the_same_ca_in_every_version(tmp_path: Path, encoding: s
         (SECRET[:-1] + "é", 0o600, "holds no"),
         (SECRET.replace("rbs1", "rbt1"), 0o600, "holds no"),
         ("", 0o600, "holds no"),
-        (SECRET[:-1] + "A", 0o600, "damaged"),
+        (SECRET[:-1] + "A", 0o600, "corrupt"),
     ],
 )
 def test_a_refusal_names_its_cause_and_not_the_secret(

@@ -139,7 +139,7 @@ def test_a_damaged_file_is_refused_with_instructions_and_an_empty_one_counts_as_
 ) -> None:
     (keyring.path / name).write_bytes(content)
     if content:
-        with pytest.raises(DataDirectoryRefused, match=f"{name} is damaged: .*delete it"):
+        with pytest.raises(DataDirectoryRefused, match=f"{name} is corrupt: .*delete it"):
             Keyring(keyring.path.parent)
     else:
         assert not Keyring(keyring.path.parent).has_material

@@ -148,7 +148,7 @@ def test_a_directory_in_use_is_refused_with_the_pid(data: Path) -> None:
         ({"machine_id": MachineId("machine-b")}, "it takes no part, and what is there is kept"),
         (
             {"founders": ("pi-1", "pi-9")},
-            "founded by pi-1, pi-2, pi-3, --initial-members names pi-1, pi-9: another cluster",
+            "bootstrapped by pi-1, pi-2, pi-3, --initial-members names pi-1, pi-9: another cluster",
         ),
     ],
 )

@@ -337,7 +337,7 @@ def test_a_file_is_walked_at_each_start_up_to_its_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 12 * KIB - 1)
     lmdb_files.check_data_file(tmp_path / "journal")
     monkeypatch.setattr(lmdb_files, "WALK_BYTES_MAX", 12 * KIB)
-    with pytest.raises(CorruptData, match="damaged or cut short: page 2 has a wrong header; "):
+    with pytest.raises(CorruptData, match="corrupt or cut short: page 2 has a wrong header; "):
         lmdb_files.check_data_file(tmp_path / "journal")
 
 

@@ -120,7 +120,7 @@ def test_damage_in_a_page_header_is_found_before_the_file_is_mapped(tmp_path: Pa
     for page in range(2, len(content) // 4_096):
         content[page * 4_096 + 10] ^= 0x07
     path.write_bytes(content)
-    with pytest.raises(CorruptData, match="damaged or cut short"):
+    with pytest.raises(CorruptData, match="corrupt or cut short"):
         LmdbJournal.open(tmp_path / "journal")
 
 

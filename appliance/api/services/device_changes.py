@@ -91,7 +91,7 @@ class DeviceChangeService(Service):
                 raise NotFound(f"the hint {record.id} no longer holds: nothing was changed")
             elif hint.is_mixed:
                 raise ConditionFailed(
-                    f"{hint.text}, which no correction mends: nothing was changed; `raftberry device dismiss "
+                    f"{hint.text}, which no correction fixes: nothing was changed; `raftberry device dismiss "
                     f"{record.id}` ends the hint"
                 )
             elif hint.is_waiting:
@@ -105,7 +105,7 @@ class DeviceChangeService(Service):
                 left_out = (one for one in plan.pairs if one.reason)
                 notes = [
                     *plan.notes,
-                    *(f"{one.old_series.name} is left out: {one.reason}" for one in left_out),
+                    *(f"{one.old_series.name} is skipped: {one.reason}" for one in left_out),
                 ]
             else:
                 notes = await self._convert(hint, end_ns, with_alarms=request.convert_alarms)

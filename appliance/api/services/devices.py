@@ -450,7 +450,7 @@ def _meter_kind_of(request: device_pb2.SetDescriptionRequest) -> MeterKind:
     if "kind" in request.reset:
         raise InvalidArgument("meter_kind", "the kind is both set and reset")
     if request.kind not in (device_pb2.KIND_UNSPECIFIED, device_pb2.KIND_METER):
-        raise InvalidArgument("meter_kind", "only a meter has it; leave out kind, or use KIND_METER")
+        raise InvalidArgument("meter_kind", "only a meter has it; omit kind, or use KIND_METER")
     for kind, known in METER_KINDS.items():
         if known == request.meter_kind:
             return kind

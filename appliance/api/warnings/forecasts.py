@@ -69,7 +69,7 @@ def lifted_retention_warnings(
         yield ChangeWarning(
             code="retention_lifted",
             text=f"the readings of {other.series_count} series will be kept for ever, but the policy "
-            f"{policy.sensor}/{policy.metric} kept them {spell_keep(policy.keep_nano)}; to go on dropping them, give "
+            f"{policy.sensor}/{policy.metric} kept them {spell_keep(policy.keep_nano)}; to keep dropping them, give "
             "this policy that time too",
         )
 
@@ -111,7 +111,7 @@ def policy_warnings(
         if wanted and step_of(ended) in map(step_of, wanted.roll_ups):
             yield ChangeWarning(
                 code="roll_up_zone",
-                text=f"the roll-up of {width} changes its time zone to {wanted.time_zone or 'UTC'}, and goes on "
+                text=f"the roll-up of {width} changes its time zone to {wanted.time_zone or 'UTC'}, and continues "
                 "in new series; the stored windows of the earlier zone stay",
             )
         else:

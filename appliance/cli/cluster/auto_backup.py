@@ -32,7 +32,7 @@ from raftberry_grpc.endpoints import UNIX_PREFIX
 @pass_connection
 @output_option
 def auto_backup(connection: Connection, output: str) -> None:
-    """Show which node writes backups by itself, and when the newest backup of any kind was made.
+    """Show which node writes backups automatically, and when the newest backup of any kind was made.
 
     \b
     Example: raftberry auto-backup
@@ -103,7 +103,7 @@ def on(
     """Make FOLDER, and have this machine's node write backups there from now on.
 
     FOLDER must be on another disk than the readings, below /media, /mnt or /srv. One node of a cluster writes these
-    backups: the one on which this command was typed last. An option that you leave out stays.
+    backups: the one on which this command was typed last. An option that you omit stays.
 
     \b
     Example: sudo raftberry auto-backup on /media/usb/raftberry

@@ -98,7 +98,7 @@ class _TeeReader:
 @click.option(
     "--salvage",
     is_flag=True,
-    help="With --data: save all that can be read in a damaged directory, and say what may be missing.",
+    help="With --data: save all that can be read in a corrupt directory, and say what may be missing.",
 )
 # The script of a container's host writes FILE itself. It has the bytes sent, and gives them to `check-host-backup`.
 @click.option("--for-host", is_flag=True, hidden=True)
@@ -118,7 +118,7 @@ def backup_command(
     The backup is the state at one log index, with every write that was acknowledged before the command began. FILE
     appears, or replaces an earlier file, only when it is complete, checked and on disk. It holds secrets, so it gets
     mode 600. With sudo, it belongs to the user who typed the command. `raftberry auto-backup` has a node write backups
-    by itself.
+    automatically.
 
     \b
     Example: raftberry backup /media/usb/raftberry-$(date +%F).backup
@@ -221,7 +221,7 @@ def _chunks_from_directory(data: Path) -> Generator[bytes, None, None]:
 @click.option(
     "--keep-ca",
     is_flag=True,
-    help="Keep the data directory's CA, so that clients and their tokens go on unchanged.",
+    help="Keep the data directory's CA, so that clients and their tokens keep working.",
 )
 @click.option("--check", is_flag=True, help="Only check FILE and say what it holds.")
 @output_option
@@ -342,7 +342,7 @@ def _note_inheritance(restored: Restored, config: Config) -> None:
     if restored.inheritance.yielded_session and (restored.has_mqtt_source or config.mqtt.url):
         note(
             "the node reads your MQTT broker under another client id than the backup's cluster did. If that cluster is "
-            f"gone for good, type {TAKE_SESSION} soon, to store what the broker has queued for it"
+            f"permanently gone, type {TAKE_SESSION} soon, to store what the broker has queued for it"
         )
     what = address_and_name(restored.shared_address)
     if restored.inheritance.ownership is Ownership.YIELDED:
@@ -378,7 +378,7 @@ def _print_restored(restored: Restored, config: Config, aside: Path, output: str
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
     for receiver in restored.receivers:
         note(
-            f"the new cluster goes on forwarding its readings to {receiver.name} ({receiver.address}). If this is a "
+            f"the new cluster keeps forwarding its readings to {receiver.name} ({receiver.address}). If this is a "
             "trial, type `sudo raftberry auto-forward off` there as soon as its node runs"
         )
 
@@ -400,11 +400,11 @@ def _note_access(restored: Restored, kept: Authority | None) -> None:
         note("the node listens for other machines, encrypted")
     if is_from_secret(kept):
         note(
-            "the CA stays if the old cluster had this secret, and programs go on with their tokens. A theft needs a "
+            "the CA stays if the old cluster had this secret, and programs keep their tokens. A theft needs a "
             "new secret: make one with `raftberry secret create`, give it to all devices, and restore with that"
         )
     elif kept:
-        note("the CA is kept: programs that know it go on with their certificate and their tokens")
+        note("the CA is kept: programs that know it keep their certificate and their tokens")
     elif restored.is_opened:
         note(
             "its CA is new: each Python sensor needs a new token, and other programs need the new certificate"
@@ -427,11 +427,11 @@ def _authority_to_keep(data: Path, backup: BackupReader) -> Authority:
     remedy = "copy that file there from the old SD card or from another member"
     if earlier := folder_with_authority(data, ClusterId(backup.header.cluster_id)):
         copy = shell_command("sudo cp -a", earlier / SECURITY_DIRECTORY, data)
-        remedy = f"bring back the CA that an earlier restore has set aside, with `{copy}`"
+        remedy = f"bring back the CA that an earlier restore has moved away, with `{copy}`"
     authority = readable_authority(data)
     if authority is None:
         raise DataDirectoryRefused(
-            f"no CA with its key can be read in {file}: nothing was changed; {remedy}, or leave out --keep-ca"
+            f"no CA with its key can be read in {file}: nothing was changed; {remedy}, or omit --keep-ca"
         )
     if _had_other_authority(data, backup, authority):
         note(
@@ -444,7 +444,7 @@ def _authority_to_keep(data: Path, backup: BackupReader) -> Authority:
 def _find_name_holder(status: cluster_pb2.GetStatusResponse | None) -> str:
     """Warn if another cluster answers to the shared name, and return its address or an empty text."""
     return other_cluster(
-        "The restored node leaves that name to a cluster that goes on",
+        "The restored node leaves that name to a cluster that keeps running",
         # A cluster of one ends with the restore. A larger one goes on.
         own_cluster_id=status.cluster_id if status and len(status.peers) == 1 else "",
     )
@@ -563,4 +563,4 @@ def _print_summary(reader: BackupReader, tables: Counter[str], output: str, **mo
     emit_one(row | more, output)
     _note_spooled(reader)
     if is_at_terminal() or (output == "table" and tables["series"] and not tables["blocks"]):
-        note(f"the backup is sound, and holds the readings of {tables['series']:,} series")
+        note(f"the backup is intact, and holds the readings of {tables['series']:,} series")

@@ -75,20 +75,20 @@ class _Deadline:
     def sleep_or_give_up(self, state: str) -> None:
         """Sleep until the next poll. Past the deadline, raise _StillJoining with the join's `state`."""
         if time.monotonic() > self._end_s:
-            raise _StillJoining(f"{state}; it goes on by itself: look with `raftberry status`")
+            raise _StillJoining(f"{state}; it continues in the background: look with `raftberry status`")
         time.sleep(PAUSE_S)
 
 
 @click.command()
 @click.argument("host", default="")
 @click.argument("invite", default="")
-@click.option("--discover", is_flag=True, help="Find the cluster in the local network. Leave out HOST.")
+@click.option("--discover", is_flag=True, help="Find the cluster in the local network. Omit HOST.")
 @click.option(
     "--discard-data",
     is_flag=True,
     help="Give up the readings and keys of this node. They stay in a folder until you delete it.",
 )
-@click.option("--cancel", is_flag=True, help="End a join that does not finish. The node goes on as before.")
+@click.option("--cancel", is_flag=True, help="End a join that does not finish. The node continues as before.")
 @click.option(
     "--advertise",
     default="",
@@ -113,7 +113,7 @@ def join(
 ) -> int:
     """Make this machine's node a member of the cluster of HOST, with the INVITE that `raftberry invite` showed there.
 
-    The node joins by itself, and continues after a power cut. The command only shows the progress. Run it without
+    The node joins automatically, and continues after a power cut. The command only shows the progress. Run it without
     arguments to see the progress again, or with new arguments if you mistyped them. The node brings the readings of its
     wired sensors along.
 
@@ -134,7 +134,7 @@ def join(
         if not is_watching or discard_data:
             raise click.UsageError("--cancel takes no HOST, INVITE or --discard-data. Nothing was changed.")
         cancelled = connection.call(CANCEL_JOIN, local_pb2.CancelJoinRequest(), is_repeatable=False)
-        note("the join is cancelled: this node goes on as it was before, with its data")
+        note("the join is cancelled: this node continues as it was before, with its data")
         if cancelled.remark:
             note(cancelled.remark)
         return EXIT_OK
@@ -171,8 +171,8 @@ def _join(connection: Connection, request: local_pb2.StartJoinRequest, deadline:
             raise
         if not request.discard_data:
             raise Unreachable(
-                "this node is stopped, and joins only with --discard-data, which sets its data aside: nothing was "
-                "changed. Do not start it if its cluster was restored or recovered elsewhere"
+                "this node is stopped, and joins only with --discard-data, which moves its data to a folder: "
+                "nothing was changed. Do not start it if its cluster was restored or recovered elsewhere"
             ) from error
         store_join(data, request)
         note(

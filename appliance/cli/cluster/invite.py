@@ -63,7 +63,7 @@ def invite(
 
     The first invite opens this node to the network, with encryption, on the ports 7440, 7441 and 7442.
 
-    Two machines that both vote stop when either does. With --copy, the first goes on while the second is off. A
+    Two machines that both vote stop when either does. With --copy, the first keeps working while the second is off. A
     reading is then acknowledged when it is on one disk, and the replica follows closely.
 
     \b
@@ -116,7 +116,7 @@ def _check_replaceable(connection: Connection) -> None:
     if len(status.peers) == 1:
         raise errors.ConditionFailed(
             f"{status.name} is the only member: nothing was changed; type this on a working member of the cluster "
-            "that has lost a machine, or leave out --replace"
+            "that has lost a machine, or omit --replace"
         )
 
 

@@ -151,11 +151,11 @@ def list_logins(connection: Connection, output: str) -> None:
 
 @login.command()
 @click.argument("ids", metavar="[ID]...", nargs=-1)
-@click.option("--all", "is_all", is_flag=True, help="End every login and link.")
+@click.option("--all", "is_all", is_flag=True, help="Revoke every login and link.")
 @pass_connection
 @output_option
 def end(connection: Connection, ids: Sequence[str], is_all: bool, output: str) -> None:
-    """End logins, for example that of a lost phone. `login list` shows their ids. Pages that are open stop at once.
+    """Revoke logins, for example that of a lost phone. `login list` shows their ids. Pages that are open stop at once.
 
     \b
     Example: raftberry login end 90ff2b60
@@ -240,7 +240,7 @@ def _hints(dashboard: login_pb2.GetDashboardResponse, role: str) -> Iterator[str
     if dashboard.certificate_sha256:
         pairs = dashboard.certificate_sha256.hex(" ").upper()
         yield (
-            "the browser warns that it does not know the certificate. Go on if its SHA-256 fingerprint is\n"
+            "the browser warns that it does not know the certificate. Continue if its SHA-256 fingerprint is\n"
             f"  {pairs[:47]}\n  {pairs[48:]}"
         )
     elif dashboard.url.startswith("http:") and dashboard.is_public:

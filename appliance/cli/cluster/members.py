@@ -98,7 +98,7 @@ def add_member(
 @pass_connection
 @output_option
 def remove_member(connection: Connection, member: str, force: bool, output: str) -> None:
-    """Remove MEMBER (name, number or member id) for good. Its data stays on its disk.
+    """Remove MEMBER (name, number or member id) permanently. Its data stays on its disk.
 
     A leader first hands leadership to another member. To put a new machine in its place, use
     `raftberry invite --replace MEMBER` instead.
@@ -137,7 +137,7 @@ def promote_member(connection: Connection, member: str, is_all: bool, output: st
 @pass_connection
 @output_option
 def demote_member(connection: Connection, member: str, output: str) -> None:
-    """Make MEMBER a replica, which gets all data and has no vote. The others then go on while it is off.
+    """Make MEMBER a replica, which gets all data and has no vote. The others then keep working while it is off.
 
     Use it on one of two voters, while both run. A reading is then acknowledged when it is on one disk.
 

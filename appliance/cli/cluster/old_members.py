@@ -69,19 +69,19 @@ def superseding_notes(own: Identity, old: OldMembers) -> list[str]:
     running = _names(old.running)
     if old.would_go_on(old.running):
         notes.append(
-            f"warning: that cluster works now, and has a majority without {own.name}. {running} will go on as a "
+            f"warning: that cluster works now, and has a majority without {own.name}. {running} will continue as a "
             "second cluster that takes the same tokens, unless you stop them first. Only a node that has run for "
             "less than a minute will stand by"
         )
     elif old.have_majority(old.running):
         notes.append(
-            f"warning: that cluster works now, and the restored node will stop it: {running} will stand by for good, "
-            "and take no more readings. The readings since the backup stay there, until you import them"
+            f"warning: that cluster works now, and the restored node will stop it: {running} will stand by "
+            "permanently, and take no more readings. The readings since the backup stay there, until you import them"
         )
     elif old.running:
         notes.append(
-            f"warning: the restored node will stop what still runs of that cluster: {running} will stand by for good. "
-            "The readings since the backup stay there, until you import them"
+            f"warning: the restored node will stop what still runs of that cluster: {running} will stand by "
+            "permanently. The readings since the backup stay there, until you import them"
         )
     if old.silent:
         outcome = "stand by with its data when it meets the restored node"
@@ -99,7 +99,7 @@ def copy_note(stored: Identity) -> str:
         reason = "was last run by a version before 0.6, and cannot be told from a copy"
     return (
         f"a restore here stops no other node, because this directory {reason}. Unless this is a trial, stop "
-        f"{names} first: they would go on as a second cluster that takes the same tokens"
+        f"{names} first: they would continue as a second cluster that takes the same tokens"
     )
 
 

@@ -54,7 +54,9 @@ CONFIRM_TIMEOUT_S: Final = 30.0
 @click.option(
     "--peer-address", metavar="HOST:PORT", help="Address for other nodes.  [default: as configured]"
 )
-@click.option("--yes", is_flag=True, help="Recover without asking. The node leaves its old cluster for good.")
+@click.option(
+    "--yes", is_flag=True, help="Recover without asking. The node leaves its old cluster permanently."
+)
 @output_option
 def recover(
     force_new_cluster: bool,
@@ -65,7 +67,7 @@ def recover(
     yes: bool,
     output: str,
 ) -> int:
-    """Make this node the only member of a new cluster, after a majority is lost for good.
+    """Make this node the only member of a new cluster, after a majority is permanently lost.
 
     The command first says what the node holds and what may be lost. Acknowledged writes that never reached this node
     are lost, so run it on the node with the highest last index.
@@ -113,10 +115,10 @@ def recover(
             "new one, `sudo raftberry recover --moved-card` loses nothing."
         )
         if not is_at_terminal():
-            note(f"{warning} Nothing was changed; add --yes to go on.")
+            note(f"{warning} Nothing was changed; add --yes to continue.")
             return EXIT_ERROR
         note(warning)
-        confirm(f"Are the other nodes gone for good, and shall {config.node.name} go on alone?")
+        confirm(f"Are the other nodes permanently gone, and shall {config.node.name} continue alone?")
     # The others may have come back while the question was open.
     _refuse_majority(service.status())
     with service.stopped():

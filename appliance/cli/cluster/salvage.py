@@ -50,7 +50,7 @@ def describe_losses(losses: Losses) -> Iterator[str]:
     if missing := list(_missing(losses)):
         yield from missing
     elif losses.has_dropped_records:
-        yield "damaged records were left out, but the remaining ones account for all readings"
+        yield "corrupt records were skipped, but the remaining ones account for all readings"
     else:
         yield "nothing is missing of what this node had stored"
     if losses.has_stale_readings:
@@ -61,7 +61,7 @@ def describe_losses(losses: Losses) -> Iterator[str]:
 
 def _missing(losses: Losses) -> Iterator[str]:
     for index, error in losses.failed_entries.items():
-        yield f"log entry {index} was left out, because it cannot be applied: {error}"
+        yield f"log entry {index} was skipped, because it cannot be applied: {error}"
     for gap in losses.gaps:
         yield f"may be missing: what was written {_gap_span(gap)}"
     if losses.uncertain_from_ns is not None:

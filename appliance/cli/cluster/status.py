@@ -67,7 +67,7 @@ def status(
     """
     if is_live:
         if named := given("--output"):
-            raise click.UsageError(f"--live has no {named[0]}: it shows a table, anew each time.")
+            raise click.UsageError(f"--live has no {named[0]}: it shows a table, and redraws it each time.")
         return live.show(connection, interval=interval, duration=duration)
     if named := given("--interval", "--for"):
         raise click.UsageError(f"{named[0]} needs --live.")

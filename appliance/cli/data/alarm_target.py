@@ -94,8 +94,8 @@ def set_target(
     """Add a target, or edit the one of that name. Its URL is a secret, so lists show only the host.
 
     The command asks for the URL of a new target, such as https://ntfy.sh/TOPIC, because sudo logs its command line.
-    With - as the URL, it asks for another one, or reads it from a pipe. What you leave out stays, also the URL.
-    The kind of a new URL is guessed anew.
+    With - as the URL, it asks for another one, or reads it from a pipe. What you omit stays, also the URL.
+    The kind of a new URL is guessed again.
 
     \b
     Examples:

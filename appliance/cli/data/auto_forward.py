@@ -177,7 +177,7 @@ def on(
     which keeps a secret in it from other users.
 
     Type the command again to change the secret or an option. With the same URL, the secret stays unless you give a new
-    one. The options that you leave out stay. So does the position, unless you change the database, --sensor, --metric,
+    one. The options that you omit stay. So does the position, unless you change the database, --sensor, --metric,
     --tag or --as-written. Another database of the same server needs --name. A new receiver starts from the
     position of an equal `raftberry forward`.
 
@@ -263,11 +263,11 @@ def _note_start(
         )
     if response.has_adopted:
         note(
-            f"it goes on from the position of `raftberry forward` ({request.adopt_name}). Stop that command now on "
+            f"it continues from the position of `raftberry forward` ({request.adopt_name}). Stop that command now on "
             "every node, and delete its units, which hold the token"
         )
     elif response.had_position and response.changed:
-        note("it goes on from its position")
+        note("it continues from its position")
     elif not response.had_position and not request.HasField("start_unix_nano"):
         note("it also sends the stored readings")
 
@@ -352,7 +352,8 @@ def _read_certificates(path: Path) -> str:
 def off(connection: Connection, name: str | None) -> None:
     """End the forwarding, and erase the receiver's secret.
 
-    Retention no longer waits for readings that are not delivered. The position stays, so the same `on` goes on from it.
+    Retention no longer waits for readings that are not delivered. The position stays, so the same `on` continues
+    from it.
 
     \b
     Example: sudo raftberry auto-forward off

@@ -66,7 +66,7 @@ def replace(
 ) -> None:
     """Let the device NEW continue the history of OLD. Each is an id, or a name that only one device has.
 
-    It pairs their series by name, kind and unit, converts units, and shows the pairs. An unclear pair is left out.
+    It pairs their series by name, kind and unit, converts units, and shows the pairs. An unclear pair is skipped.
     Name, room, pins, alarms, views, prices and retention follow. OLD is hidden, and keeps its readings. It is safe to
     repeat.
 
@@ -158,7 +158,7 @@ COMMANDS: Final = (replace, changes, apply, dismiss, undo)
 
 def _pair_row(pair: messages.ReplacementPlan.Pair) -> Row:
     details = [
-        f"left out: {pair.reason}" if pair.reason else "",
+        f"skipped: {pair.reason}" if pair.reason else "",
         f"{pair.old_series.unit} converted to {pair.new_series.unit}" if pair.converts else "",
         "new meter" if pair.new_meter else "",
     ]

@@ -326,7 +326,7 @@ def _warn_of_lock(connection: Connection, key: str, *, yes: bool) -> None:
     if holder := _holder_of(connection, key):
         note(
             f"{key} is a lock, which {holder} holds. If it is deleted, a waiting program starts at once, while the "
-            "holder goes on until its next renewal: both may act at the same time. Stop the holder instead, which "
+            "holder continues until its next renewal: both may act at the same time. Stop the holder instead, which "
             "releases the lock"
         )
         confirm_at_terminal("Delete the lock?", yes=yes)

@@ -103,7 +103,7 @@ def set_view(
     home: bool,
     output: str,
 ) -> None:
-    """Save a view, or edit the one of this name. What you leave out stays.
+    """Save a view, or edit the one of this name. What you omit stays.
 
     With --reset all, its series need not exist yet.
 

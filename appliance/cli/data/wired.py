@@ -30,7 +30,7 @@ NONE_FOUND: Final = (
 def wired(connection: Connection, output: str) -> None:
     """Show the sensors that are wired to each node, with their last values or the reason why there are none.
 
-    A node finds and stores them by itself: DS18B20, BME280, BH1750, SHT3x, SCD41 and others that its kernel offers.
+    A node finds and stores them automatically: DS18B20, BME280, BH1750, SHT3x, SCD41 and others that its kernel offers.
 
     \b
     Example: raftberry wired

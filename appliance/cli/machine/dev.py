@@ -80,7 +80,7 @@ def dev(nodes: int, data: Path, base_port: int) -> None:
             try:
                 stack.enter_context(dev_socket_linked(plans[0].data / SOCKET_NAME))
             except OSError as error:
-                note(f"warning: commands will not find this cluster's local socket by themselves: {error}")
+                note(f"warning: commands will not find this cluster's local socket automatically: {error}")
         click.echo(_introduction(plans, data))
         asyncio.run(_supervise(plans))
 

@@ -47,7 +47,7 @@ from appliance.daemon.serve import serve as run_node
 @click.option(
     "--initial-members",
     metavar="NAME=HOST:PORT,...",
-    help="The nodes that found the cluster, with their peer addresses.  [default: this node alone]",
+    help="The nodes that bootstrap the cluster, with their peer addresses.  [default: this node alone]",
 )
 @click.option(
     "--insecure", is_flag=True, default=None, help="Allow listening on the network without encryption."

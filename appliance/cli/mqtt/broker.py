@@ -100,7 +100,7 @@ def on(
     yes: bool,
     output: str,
 ) -> None:
-    """Switch the broker on, at port 1883, and 8883 with TLS. Options that you do not give stay, except --anonymous.
+    """Enable the broker, at port 1883, and 8883 with TLS. Options that you do not give stay, except --anonymous.
 
     \b
     Examples:
@@ -136,7 +136,7 @@ def on(
     _show(state, output, **result)
     status = state.status
     if not status.serving:
-        note("no node serves yet; `raftberry mqtt broker` and `raftberry status` show how it goes on")
+        note("no node serves yet; `raftberry mqtt broker` and `raftberry status` show its progress")
     elif status.login_required and not state.user_count:
         note("devices need a login: `sudo raftberry mqtt user add NAME` makes one")
     if _is_local(status):
@@ -148,7 +148,7 @@ def on(
 @pass_connection
 @output_option
 def off(connection: Connection, yes: bool, output: str) -> None:
-    """Switch the broker off, and close its ports. Users, retained messages and sessions stay.
+    """Disable the broker, and close its ports. Users, retained messages and sessions stay.
 
     The options of `on` stay too, except --anonymous.
 

@@ -28,7 +28,7 @@ REGULARS_SHOWN_MAX: Final = 5
 
 @click.group()
 def ignore() -> None:
-    """Leave topics out of what is stored, from the cluster's broker and from a source.
+    """Exclude topics from what is stored, from the cluster's broker and from a source.
 
     \b
     Example: sudo raftberry mqtt ignore add 'rtl_433/+/events/Toyota/#'

@@ -134,7 +134,7 @@ def _confirm_filters(
     """Ask before a user loses all filters of the kind that was not given, or topics that it is using."""
     for kind in ("publish", "subscribe"):
         if getattr(earlier, kind) and not getattr(changed, kind) and not yes:
-            confirm(f"Without --{kind}, {changed.name} may no longer {kind} to any topic. Go on?")
+            confirm(f"Without --{kind}, {changed.name} may no longer {kind} to any topic. Continue?")
             return
     is_limited = earlier.publish or earlier.subscribe
     before = earlier.publish if is_limited else filters_in_use(connection, earlier.name)

@@ -389,7 +389,7 @@ class BackupFolder:
                 await self._verify(file.path)
                 file.is_complete = True
             except CorruptData as error:
-                log.warning("a backup is damaged and does not count: %s", error)
+                log.warning("a backup is corrupt and does not count: %s", error)
                 file.is_complete = False
                 self._marked = [file.path]
                 with suppress(StorageFailed):

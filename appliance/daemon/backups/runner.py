@@ -112,7 +112,7 @@ class Backups:
             return f"a backup has a date of the future: {first_named(future, 1)}; check the clock, or move it away"
         if damaged := self.folder.damaged():
             return (
-                f"a backup was found damaged: {first_named(damaged, 1)}; its disk may be failing: check or replace it. "
+                f"a backup was found corrupt: {first_named(damaged, 1)}; its disk may be failing: check or replace it. "
                 f"`{shell_command('sudo rm -f', damaged[0], self.folder.damage_marker)}` ends this warning"
             )
         if self._is_near_file_limit:

@@ -92,7 +92,7 @@ def remapping_listener(
 
     def on_event(event: ConsensusEvent) -> None:
         if can_grow and event.kind in ("checkpointed", "installed") and directory.store.is_map_nearly_full():
-            log.warning("the store has nearly filled its map, and is opened anew with a larger one")
+            log.warning("the store has nearly filled its map, and is reopened with a larger one")
             restart()
 
     return on_event

@@ -23,7 +23,7 @@ QUIET_S: Final = 1.0
 """Small files are done by then, and their node need not open its ports only to close them again."""
 
 _REASON: Final = (
-    "starting: checking its files after it has found damage, to go on if only its old log has any"
+    "starting: checking its files after it has found corruption, to continue if only its old log has any"
 )
 
 

@@ -64,7 +64,7 @@ def trim_damaged_log(directory: DataDirectory, finding: str, check: FileCheck | 
     file = folder / DATA_FILE
     file_bytes = file.stat().st_size if file.exists() else 0
     try:
-        check.begin("the search for the damage", file_bytes)
+        check.begin("the search for the corruption", file_bytes)
         with closing(LmdbPages(file, scratch=folder, count_read=check.count_read)) as pages:
             state = _trimmed_state(pages, directory)
             if state is None:
@@ -84,7 +84,7 @@ def trim_damaged_log(directory: DataDirectory, finding: str, check: FileCheck | 
             map_bytes = max(JOURNAL_MAP_BYTES, 2 * file_bytes)
             replace_data_file(folder, records, map_bytes=map_bytes)
     except Fatal as error:
-        log.error("the damaged log is kept: %s", error)
+        log.error("the corrupt log is kept: %s", error)
         return False
     log.error("the disk has damaged old log entries, which are trimmed index=%d", state.anchor.index)
     return True

@@ -64,7 +64,7 @@ def take_secret(config: Config, identity: Identity) -> list[Problem]:
         if not identity.cluster_id:
             raise
         return [
-            _problem(f"{error}. This node goes on with the CA that it has. Mend that file, and restart it")
+            _problem(f"{error}. This node continues with the CA that it has. Fix that file, and restart it")
         ]
     if authority is None:
         return []
@@ -78,10 +78,10 @@ def take_secret(config: Config, identity: Identity) -> list[Problem]:
         return [
             _problem(
                 f"{config.cluster.secret_file} is not the secret of this node's cluster, which is in use, and keeps "
-                "its data and its CA. To go on so, put the right secret back, or remove secret_file and "
+                "its data and its CA. To leave it so, put the right secret back, or remove secret_file and "
                 "initial_members. If a cluster with this secret exists, type `sudo raftberry join HOST "
-                "--discard-data` here, with one of its members: the data is set aside, and `status` then says how to "
-                "import its readings. Only if there is none yet, make this node its first member, with "
+                "--discard-data` here, with one of its members: the data moves to a folder, and `status` then says "
+                "how to import its readings. Only if there is none yet, make this node its first member, with "
                 "`sudo raftberry backup FILE` and `sudo raftberry restore FILE --replace`, and let the others join it"
             )
         ]
@@ -99,15 +99,15 @@ def list_problems(config: Config, members: Iterable[Member]) -> Iterator[Problem
         yield Problem(
             "members_differ",
             f"listed in cluster.initial_members, but no member: {absent}. To add a device, type `{join}` on it. "
-            "A member of an earlier cluster stays stopped for that, and needs --discard-data. If a device is gone for "
-            "good, take it off the list, and restart this node: until then, it can join with the secret",
+            "A member of an earlier cluster stays stopped for that, and needs --discard-data. If a device is "
+            "permanently gone, take it off the list, and restart this node: until then, it can join with the secret",
         )
     if unlisted := ", ".join(sorted(names - listed)):
         yield Problem(
             "members_differ",
             f"a member, but not in cluster.initial_members: {unlisted}. List each on all devices, and restart them "
-            "one by one. Otherwise the listed ones found a second cluster if their disks are wiped. If a device is "
-            "gone for good, type `sudo raftberry members remove NAME` instead: a dead voter still counts for the "
+            "one by one. Otherwise the listed ones bootstrap a second cluster if their disks are wiped. If a device is "
+            "permanently gone, type `sudo raftberry members remove NAME` instead: a dead voter still counts for the "
             "size of the majority",
         )
 

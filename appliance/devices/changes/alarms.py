@@ -93,7 +93,7 @@ def _followed(
     else:
         is_matching = all(_watches(rule, names) for names in successors)
     if not successors and not (rule.is_silence and is_matching):
-        return RuleChange(rule, reason="its series is left out") if is_own else None
+        return RuleChange(rule, reason="its series is skipped") if is_own else None
     if is_matching and conversions == {SAME}:
         return None
     if not is_own:

@@ -218,7 +218,7 @@ class Plan:
             if own.continuation:
                 self._convert_chain(own.continuation.old_names, conversion, hint.new_unit)
             self.notes += [
-                f"correction {correction.id} goes on in {hint.old_unit}, so check it"
+                f"correction {correction.id} continues in {hint.old_unit}, so check it"
                 for correction in own.corrections
                 if correction.span.last >= at
                 and (correction.kind is CorrectionKind.RANGE or correction.offset)

@@ -219,7 +219,7 @@ def _guard(
         return status
     # Only now, because a full pipe or a stopped terminal would block.
     if out_of_reach:
-        say("the lock is no longer held. The program went on without it, and has now ended")
+        say("the lock is no longer held. The program kept running without it, and has now ended")
     else:
         say("the lock is no longer held, so the program was ended")
     return EXIT_TIME_IS_UP

@@ -146,7 +146,7 @@ class SpoolKeeper:
             found.append(Problem("spool_full", text))
         if contents.damaged_bytes:
             text = (
-                f"holding file: {contents.damaged_bytes:,} bytes were damaged, and their messages are lost; "
+                f"holding file: {contents.damaged_bytes:,} bytes were corrupt, and their messages are lost; "
                 "check the card"
             )
             found.append(Problem("spool_damaged", text))

@@ -73,7 +73,7 @@ def save(directory: DataDirectory, file: Path) -> None:
                 out.write(encode(readings))
                 count += len(readings.value)
         except CorruptData as error:
-            log.error("only %d wired readings are carried over, the rest is damaged: %s", count, error)
+            log.error("only %d wired readings are carried over, the rest is corrupt: %s", count, error)
         replace_with(file, out)
     log.info("saved wired readings for the new cluster count=%d", count)
 
@@ -93,7 +93,7 @@ def records(file: BinaryIO) -> Iterator[reading_pb2.Readings]:
             packed = file.read(min(_LENGTH.unpack(head)[0], RECORD_BYTES_MAX))
             readings = reading_pb2.Readings.FromString(unpacker.decompress(packed, RECORD_BYTES_MAX))
         except (struct.error, zlib.error, DecodeError) as error:
-            raise CorruptData("a record", f"damaged ({error})") from error
+            raise CorruptData("a record", f"corrupt ({error})") from error
         count = len(readings.value)
         if not unpacker.eof or len(readings.time_unix_nano) != count or count > CARRIED_READINGS_MAX:
             raise CorruptData("a record", "not complete")

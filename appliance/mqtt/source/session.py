@@ -99,7 +99,7 @@ class SourceSession:
         yielded = client_id_of(self._core.serving.inheritance.yielded_session)
         text = (
             f"mqtt: another cluster seems to read the broker as {yielded}, so this one now has a session of its own, "
-            f"and lacks what was queued there. If the other is gone for good, {TAKE_SESSION} takes that session. "
+            f"and lacks what was queued there. If the other is permanently gone, {TAKE_SESSION} takes that session. "
             "Otherwise this problem ends when the node restarts"
         )
         return [Problem("source_session_yielded", text)]

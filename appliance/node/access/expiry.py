@@ -24,5 +24,5 @@ def expired_text(tokens: Iterable[CreateToken], now_ns: int) -> str:
         which = f"{first_named(names, 1)} of `raftberry token list` have"
     return (
         f"{which} expired. An expired token is refused: to renew it, repeat its `token create` with --from-file, and "
-        "with another --expires or none. `sudo raftberry token revoke NAME` ends it for good"
+        "with another --expires or none. `sudo raftberry token revoke NAME` ends it permanently"
     )

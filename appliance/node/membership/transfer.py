@@ -49,7 +49,7 @@ async def transfer_leadership(
             "leadership was not taken over in time, but it was asked for, and may still move; `raftberry status` "
             "shows who leads"
         )
-    raise NoLeader(f"leadership was not taken over in time: {reason}; the old leader goes on where it can")
+    raise NoLeader(f"leadership was not taken over in time: {reason}; the old leader continues where it can")
 
 
 def _ask(core: NodeCore, target: str) -> str:

@@ -184,7 +184,7 @@ class BackupReader:
         if checksum(data) != expected:
             raise CorruptData(
                 self._where,
-                f"a block of {len(data)} bytes that ends at byte {self._offset} is damaged; {_REMEDY}",
+                f"a block of {len(data)} bytes that ends at byte {self._offset} is corrupt; {_REMEDY}",
             )
 
     def _read_exactly(self, size: int) -> bytes:

@@ -96,7 +96,7 @@ class RollCall:
         """Return a problem that names the moved voters which the owner has yet to confirm, if there are any."""
         calls = [call for call in self._calls.values() if self._is_fresh(call.time_ns)]
         names = sorted(call.member.name for call in calls if call.member.is_voter and not call.is_confirmed)
-        text = f"moved cards do not vote by themselves: type {CONFIRM} on {' and on '.join(names)}"
+        text = f"moved cards do not vote automatically: type {CONFIRM} on {' and on '.join(names)}"
         return [Problem("moved_cards", text)] if names else []
 
     def _note(self, call: _Call) -> None:

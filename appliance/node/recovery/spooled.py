@@ -41,7 +41,7 @@ def spooled_records(data: Path) -> Iterator[Iterator[SpoolRecord]]:
         except (StorageFailed, WrittenByNewer) as error:
             warn(error)
         if offset > intact_bytes:
-            warn(f"{offset - intact_bytes:,} bytes are damaged or unfinished")
+            warn(f"{offset - intact_bytes:,} bytes are corrupt or unfinished")
 
     try:
         snapshot = SpoolSnapshot(data)

@@ -15,7 +15,7 @@ from appliance.util.units import duration_text, format_mib
 
 _OBSTACLES: Final[Mapping[str, str]] = {
     Obstacle.RESTARTS: (
-        "and gets no further, because the snapshot has begun anew three times or more, as each election and restart "
+        "and gets no further, because the snapshot has restarted three times or more, as each election and restart "
         "makes it do: use a cable, or longer election timeouts"
     ),
     Obstacle.WRITE_FAILED: "and gets no further, because its disk did not take the snapshot: make room there",

@@ -73,7 +73,7 @@ def _of_change(change: ShownChange) -> Problem:
     convert = shell_command(
         "raftberry correction convert", *names, options=["--factor", "FACTOR", "--end", format_time(at_ns)]
     )
-    remedy = f"{apply} converts them" if change.conversion else f"`{convert}` mends that"
+    remedy = f"{apply} converts them" if change.conversion else f"`{convert}` fixes that"
     return Problem(
         "unit_changed",
         f"{change.text}, so the earlier readings of {name} are shown wrongly: {remedy}, or {dismiss}",

@@ -190,7 +190,7 @@ def _refused_text(who: str, status: ForwardStatus, now_ns: int) -> str:
     if status.refused_count and status.resent_unix_nano < last_ns and now_ns - last_ns < LOSS_SHOWN_NS:
         why = f" ({'; '.join(map(cause_text, status.refusal_causes))})" if status.refusal_causes else ""
         facts.append(
-            f"the receiver has refused at least {counted(status.refused_count, spec=',')} for good{why}, "
+            f"the receiver has refused at least {counted(status.refused_count, spec=',')} permanently{why}, "
             f"the last at {_time_text(last_ns)}"
         )
     return f"{who}: {'; '.join(facts)}" if facts else ""

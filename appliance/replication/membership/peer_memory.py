@@ -150,7 +150,7 @@ class PeerHistory:
             text = (
                 f"a second process says that it is {hello.name} ({hex_id(member)}) in boot {boot}: a copy of the data "
                 "directory runs as well, or the card lost a boot that it had said was stored. Of two that run stop one "
-                "for good; it must not vote"
+                "permanently; it must not vote"
             )
             return peer_pb2.Refusal(reason=_Reason.REASON_TWO_HOLDERS, message=text)
         return None

@@ -68,6 +68,6 @@ class Replicas:
         voter = node.contacts.name_of(configuration.voters[0])
         return (
             f"if only the board of {voter} is dead, put its card into a new one and type {CONFIRM} there, which loses "
-            f"nothing; if {voter} is gone for good, type `{node.options.own_command} recover` on {node.me.name}, which "
-            "then goes on with all that it has"
+            f"nothing; if {voter} is permanently gone, type `{node.options.own_command} recover` on {node.me.name}, "
+            "which then continues with all that it has"
         )

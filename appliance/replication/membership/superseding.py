@@ -33,7 +33,7 @@ RETURNED_SHOWN_DAYS: Final = 7
 RETURNED_SHOWN_NS: Final = RETURNED_SHOWN_DAYS * 86_400_000_000_000
 """The time for which an old member with more entries is reported, if it does not join anew."""
 
-END_ONE: Final = f"to keep one of them, {END_OTHER_CLUSTER}. The stopped nodes can then join anew"
+END_ONE: Final = f"to keep one of them, {END_OTHER_CLUSTER}. The stopped nodes can then join again"
 
 
 class Superseding:
@@ -103,10 +103,10 @@ class Superseding:
         """Return a problem for each old member that may hold readings which this cluster lacks, by its name."""
         return {
             one.name: (
-                f"{one.name} is back, and may hold readings that this cluster lacks: it went on after the last entry "
-                f"that reached {self._node.me.name}. Before it joins anew, type {save_advice('there')}. "
+                f"{one.name} is back, and may hold readings that this cluster lacks: it continued after the last entry "
+                f"that reached {self._node.me.name}. Before it joins again, type {save_advice('there')}. "
                 "This problem ends "
-                f"with the join, or by itself after {RETURNED_SHOWN_DAYS} days; the import does not end it"
+                f"with the join, or automatically after {RETURNED_SHOWN_DAYS} days; the import does not end it"
             )
             for one in self._not_rejoined()
         }
@@ -121,7 +121,7 @@ class Superseding:
         if now_ns - first_ns >= STANDS_BY_WITHIN_NS:
             self._problem_ns = now_ns
             self._problem = (
-                f"{name} goes on with the cluster from which {self._node.me.name} was recovered: there are two now, "
+                f"{name} continues with the cluster from which {self._node.me.name} was recovered: there are two now, "
                 f"and each lacks the other's new readings; {END_ONE}"
             )
 
@@ -143,7 +143,7 @@ class Superseding:
             self._hooks.on_outlived(successor)
         self._problem_ns = node.clock.monotonic_ns()
         self._problem = (
-            f"{refusal.message}, while a majority works here: this cluster goes on, and there are two now; "
+            f"{refusal.message}, while a majority works here: this cluster continues, and there are two now; "
             f"{END_ONE}"
         )
 

@@ -96,7 +96,7 @@ class SnapshotReceiver:
         """Record that the leader has sent entries or a snapshot of an old feature level, which this node ignores."""
         self.old_level_problem = (
             "this node needs a snapshot of feature level 19 or later, and its leader sends older data: nothing was "
-            "changed; connect and upgrade the other members, and it catches up by itself"
+            "changed; connect and upgrade the other members, and it catches up automatically"
         )
 
     @property

@@ -26,7 +26,7 @@ def at_rest(path: Path) -> Iterator[None]:
     """
     if pending_replacement(path):
         raise DataDirectoryRefused(
-            f"a restore in {path} was interrupted: start its node, or leave out --salvage. Either finishes it"
+            f"a restore in {path} was interrupted: start its node, or omit --salvage. Either finishes it"
         )
     before = _versions(path)
     if not before:

@@ -118,7 +118,7 @@ class DrillCluster:
             if name not in self._killed and (status := process.poll()) is not None:
                 tail = self._log(name).read_bytes()[-LOG_TAIL_BYTES:].decode("utf-8", "replace")
                 raise NodeEnded(
-                    f"{name} ended by itself with status {status}; the drill stopped. Its log ends:\n{tail}"
+                    f"{name} exited on its own with status {status}; the drill stopped. Its log ends:\n{tail}"
                 )
 
     def close(self) -> None:

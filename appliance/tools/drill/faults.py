@@ -157,7 +157,7 @@ class Faults:
             self.pause(self._timing.hold_s)
         finally:
             self._cluster.thaw(fault.node)
-        fault.lifted_s = self._record_event(fault, f"{fault.node} goes on")
+        fault.lifted_s = self._record_event(fault, f"{fault.node} continues")
         fault.returned = (fault.node,)
 
     def cut_off(self, fault: Disturbance) -> None:
@@ -165,7 +165,7 @@ class Faults:
         self._record_event(fault, f"{fault.node} cut off")
         self.pause(self._timing.hold_s)
         self._cluster.links.mend()
-        fault.lifted_s = self._record_event(fault, "links mended")
+        fault.lifted_s = self._record_event(fault, "links restored")
         fault.returned = (fault.node,)
 
     def slow_links(self, fault: Disturbance) -> None:
@@ -173,7 +173,7 @@ class Faults:
         self._record_event(fault, f"links of {fault.node} delayed by {SLOW_LINK_S * 1000:g} ms each way")
         self.pause(self._timing.hold_s)
         self._cluster.links.mend()
-        fault.lifted_s = self._record_event(fault, "links mended")
+        fault.lifted_s = self._record_event(fault, "links restored")
 
     def slow_disk(self, fault: Disturbance) -> None:
         self._cluster.stall_disk(fault.node, SLOW_DISK_S)

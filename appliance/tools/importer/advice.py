@@ -228,7 +228,7 @@ def _describe_loss(steps: _Steps, outcome: Outcome) -> Iterator[str]:
     lost = counted(outcome.lost_count, "row or cell", "rows or cells")
     yield f"{f'Even with {flags}, ' if flags else ''}{lost} would be lost, beside {counted(outcome.reading_count)}:"
     yield from (f"  {line}" for line in outcome.left_out)
-    yield "Correct these lines, or move them to a file of their own. --help has the options that leave data out"
+    yield "Correct these lines, or move them to a file of their own. --help has the options that skip data"
 
 
 def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
@@ -244,7 +244,7 @@ def _describe(solutions: Sequence[_Solution]) -> Iterator[str]:
         if outcome.remedies:
             yield "      reads all columns by these times, which is wrong for tables side by side"
         span = ", " + " to ".join(map(format_time, outcome.span_unix_nano)) if outcome.reading_count else ""
-        lost = f"; {outcome.lost_count} left out" if outcome.lost_count else ""
+        lost = f"; {outcome.lost_count} skipped" if outcome.lost_count else ""
         yield f"      gives {counted(outcome.reading_count)} in {outcome.series_count} series{span}{lost}"
         yield from (f"        {line}" for line in outcome.left_out)
     if any(outcome.assumes_utc for _, outcome in solutions):

@@ -58,7 +58,7 @@ def check_capacity(
     if needed_bytes > capacity_bytes:
         raise FileRefused(
             f"it needs {format_mib(needed_bytes)}, and {status.name} has room for "
-            f"{format_mib(max(0, capacity_bytes))}: raise storage.size_max, or leave out old readings with --start"
+            f"{format_mib(max(0, capacity_bytes))}: raise storage.size_max, or skip old readings with --start"
         )
 
 

@@ -84,7 +84,7 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
             has_channels=any(plan.channel_number for plan in tables),
         )
     lines = [
-        f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} left out, because a later one "
+        f"  warning: {counted(conflicts.total, 'reading is', 'readings are')} skipped, because a later one "
         "has the same time and another value:"
     ]
     return lines + [f"    {example}" for example in examples]

@@ -249,7 +249,7 @@ class _HistoryReader:
         try:
             attributes = json.loads(row[0]) if row and row[0] else {}
         except ValueError as error:
-            raise FileRefused(f"attributes {attributes_id} are damaged: {error}") from error
+            raise FileRefused(f"attributes {attributes_id} are corrupt: {error}") from error
         entity = self._entities[entity_id]
         unit = unit_of(attributes)
 
@@ -326,5 +326,5 @@ def _times_ns(times_s: NDArray[np.float64]) -> NDArray[np.int64]:
     That client multiplies seconds as a double. The result differs from the exact microsecond by up to 128 ns.
     """
     if not (np.abs(times_s) < _TIME_S_MAX).all():
-        raise FileRefused("a time in it is beyond the year 2255: the database is damaged")
+        raise FileRefused("a time in it is beyond the year 2255: the database is corrupt")
     return (np.rint(times_s * 1e6) / 1e6 * 1e9).astype(np.int64)

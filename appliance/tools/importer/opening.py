@@ -119,7 +119,7 @@ class OpenText(Struct):
                 text += self._without_zeros(more)
                 self._check_last_line(text)
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+            raise FileRefused(f"the packed file is corrupt or cut off: {error}") from error
         if "\0" in text:
             text = _CUT_BY_ZEROS.sub(self._count_cut, text).replace("\0", "")
         if BYTE_ORDER_MARK in text or "ï»¿" in text:
@@ -170,7 +170,7 @@ def open_bytes(path: Path) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
         try:
             yield _decompressed(raw), raw
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+            raise FileRefused(f"the packed file is corrupt or cut off: {error}") from error
         _check_unchanged(raw, before)
 
 
@@ -220,7 +220,7 @@ def wrong_encoding(path: Path, encoding: str) -> FileRefused:
         while (text := lines.readline(LINE_CHARACTERS_MAX)) and "\ufffd" not in text:
             line += text.endswith("\n")
     advice = (
-        "its byte-order mark states that encoding, so the line is damaged"
+        "its byte-order mark states that encoding, so the line is corrupt"
         if encoding_of(path)
         else ENCODING_ADVICE
     )
@@ -234,7 +234,7 @@ def head_of(path: Path) -> bytes:
         try:
             return content.read(HEAD_BYTES)
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+            raise FileRefused(f"the packed file is corrupt or cut off: {error}") from error
 
 
 def check_is_text(path: Path) -> None:

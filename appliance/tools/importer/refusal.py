@@ -25,9 +25,7 @@ class Remedy:
         self.changes = changes
 
 
-SKIP_BAD: Final = Remedy(
-    "leaves out what cannot be read, and lists it", is_last_resort=True, skips_bad_cells=True
-)
+SKIP_BAD: Final = Remedy("skips what cannot be read, and lists it", is_last_resort=True, skips_bad_cells=True)
 ON_OFF: Final = Remedy("reads words such as on and off as 1 and 0", takes_switches=True)
 
 

@@ -161,7 +161,7 @@ def _refusing_damage() -> Iterator[None]:
         raise
     except Exception as error:
         # The library has no error class of its own: it passes on whatever a damaged part causes.
-        raise FileRefused(f"the workbook is damaged or cut off: {quoted(str(error))}") from error
+        raise FileRefused(f"the workbook is corrupt or cut off: {quoted(str(error))}") from error
 
 
 def _check_sizes(parts: set[zipfile.ZipInfo], packed_bytes: int) -> None:

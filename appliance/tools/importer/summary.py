@@ -127,16 +127,16 @@ def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
     if report.time_unit not in ("", "ns"):
         yield f"  time: as {report.time_unit}"
     if report.cut_line:
-        yield f"  the last line is cut off and left out: {report.cut_line}"
+        yield f"  the last line is cut off and skipped: {report.cut_line}"
     if report.left_out_text_count:
         yield (
-            f"  {counted(report.left_out_text_count, 'text', 'texts')} left out "
+            f"  {counted(report.left_out_text_count, 'text', 'texts')} skipped "
             f"for having more than {TEXT_BYTES_MAX} bytes or not being "
             f"UTF-8, such as in {report.first_left_out_text}"
         )
     if report.unreadable_count:
         lines = counted(report.unreadable_count, "line", "lines")
-        yield f"  {lines} left out that cannot be read, such as {report.first_unreadable}"
+        yield f"  {lines} skipped that cannot be read, such as {report.first_unreadable}"
     if left_out := [policy for policy, was_read in report.policies.items() if not was_read]:
         yield f"  not read: {', '.join(left_out)}"
 
@@ -174,15 +174,15 @@ def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> 
     yield from (f"  {note}" for note in report.notes)
     if report.rows_left_out:
         left_out_rows = counted(report.rows_left_out, "row", "rows")
-        yield f"  {left_out_rows} without readings left out: titles, units, comments, totals"
+        yield f"  {left_out_rows} without readings skipped: titles, units, comments, totals"
     if report.zero_count:
-        yield f"  {report.zero_count} zero bytes left out: the file was cut by a power failure"
+        yield f"  {report.zero_count} zero bytes skipped: the file was cut by a power failure"
     yield from _describe_bad(report.bad)
 
 
 def _describe_bad(bad: BadCells) -> Iterator[str]:
     if bad.count:
-        yield f"  {bad.count} left out because they cannot be read:"
+        yield f"  {bad.count} skipped because they cannot be read:"
         yield from (f"    {example}" for example in bad.listed)
 
 
@@ -204,9 +204,9 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     if columns.naming is Naming.INFLUX_1 and (
         tags := names(index for index in columns.keys if index > times.columns[0])
     ):
-        yield f"  taken for tags: {listed(tags)}; leave out a field of text with --leave-out"
+        yield f"  taken for tags: {listed(tags)}; skip a field of text with --leave-out"
     if not columns.values:
-        yield "  a table is left out because none of its fields is read"
+        yield "  a table is skipped because none of its fields is read"
     elif columns.left_out:
         pairs = zip_longest(names(columns.left_out), columns.reasons)
         yield f"  not read: {listed(f'{name} ({reason})' if reason else name for name, reason in pairs)}"
@@ -303,7 +303,7 @@ def _describe_losses(collected: Collected) -> Iterator[str]:
     if collected.gap_count:
         yield f"  {counted(collected.gap_count, 'gap', 'gaps')}: cells without a reading"
     if collected.long_text_count:
-        yield f"  {counted(collected.long_text_count, 'text', 'texts')} left out: more than {TEXT_BYTES_MAX} bytes"
+        yield f"  {counted(collected.long_text_count, 'text', 'texts')} skipped: more than {TEXT_BYTES_MAX} bytes"
     if collected.repeated_count:
         repeated = counted(collected.repeated_count, "reading is", "readings are")
         yield f"  {repeated} there twice with the same value, and counted once"

@@ -50,7 +50,7 @@ def read_workbook(
     chooses among several.
     """
     if options.encoding:
-        raise FileRefused("a workbook names its encoding itself: leave out --encoding")
+        raise FileRefused("a workbook names its encoding itself: omit --encoding")
     report = WorkbookReport()
     with (
         closing(_open(path)) as sheets,

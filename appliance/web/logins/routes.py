@@ -118,7 +118,7 @@ def _refusal_reason(request: Request, sessions: Sessions) -> str:
     if isinstance(node, StandbyNode):
         status = node.status()
         if status.role is Role.STARTING:
-            return f"{node.name} is {status.alarms[0]}. This page returns by itself."
+            return f"{node.name} is {status.alarms[0]}. This page returns automatically."
         return f"{node.name} takes no part in a cluster now: it stores nothing, and cannot make a login. {advice}"
     if sessions.logins.is_expired(cookie_of(request, login_cookie(request))):
         today = format_time(node.cluster_clock.wall_ns())[:10]
@@ -144,7 +144,9 @@ async def post_session(request: Request) -> Response:
         if kind == "link":
             keeps_owner = sessions.is_owner(request) and "give_up_owner" not in request.query_params
             if keeps_owner and (await sessions.logins.find_link(secret)).read_only:
-                return JsonResponse({"error": "this link would end the owner's login of this browser"}, 409)
+                return JsonResponse(
+                    {"error": "this link would revoke the owner's login of this browser"}, 409
+                )
             browser = describe_browser(request.headers.get("user-agent", ""))
             cookie = await sessions.logins.redeem(
                 secret, browser=browser, replaces=sessions.login(request), page_key=page_key_of(request)

@@ -82,7 +82,7 @@ _FORWARD_METRICS: Final = (
     ("last_success_timestamp_seconds", "When the receiver last took readings. 0: never.", "last_success_unix_nano"),
     ("failing", "1 if the last request to the receiver has failed.", "is_failing"),
     ("refused_series", "Series that the receiver refuses whole. Their readings wait.", "refused_series_count"),
-    ("refused_readings_total", "Readings that the receiver has refused for good.", "refused_count"),
+    ("refused_readings_total", "Readings that the receiver has permanently refused.", "refused_count"),
     ("lost_readings_total", "Readings that were dropped or deleted before they were sent.", "lost_count"),
 )  # fmt: skip
 """The name, the help text and the field of ForwardStatus of each metric of a receiver."""

@@ -40,7 +40,7 @@ class Reports:
         """For each subject, the number of reports that the log has not shown, and the last of them."""
 
     def refused(self, columns: Sequence[Column], error: Refused) -> None:
-        how = "for now" if isinstance(error, Forbidden) else "for good"
+        how = "for now" if isinstance(error, Forbidden) else "permanently"
         example = next(lines_of(columns)).decode().strip()
         text = f"refused {how}: {counted(count_of(columns))} such as {example}: {error}"
         self._report(f"{how} {columns[0].series!r}", text, count_of(columns), columns, error.__cause__)

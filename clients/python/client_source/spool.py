@@ -147,7 +147,7 @@ class Spool:
                     self._in_flight_count, self._in_flight_rows = count, row_count
                     self.count = max(0, self.count - count)
                     if (lost := count - count_of(columns)) > 0:
-                        text = f"the spool {self.path} is damaged: {counted(lost, 'is', 'are')} lost"
+                        text = f"the spool {self.path} is corrupt: {counted(lost, 'is', 'are')} lost"
                         self.losses.append(Loss("damage", text, lost))
                     return columns
             self.count = 0

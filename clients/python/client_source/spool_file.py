@@ -71,7 +71,7 @@ class SpoolFile:
                 if damage := self._connect_or_find_damage():
                     aside = self._put_aside()
                     log_lines.append(
-                        f"the spool is damaged, or is no spool ({damage}): the file is now {aside}"
+                        f"the spool is corrupt, or is no spool ({damage}): the file is now {aside}"
                     )
                     losses.append(self._salvage(aside))
                     self._connect(must_check=True)
@@ -235,7 +235,7 @@ class SpoolFile:
             outcome = f"about {counted(lost, 'is', 'are')} lost" if lost > 0 else "readings may be lost"
         except (sqlite3.Error, OSError) as error:
             lost, outcome = 0, f"its readings cannot be copied ({error})"
-        return Loss(aside, f"the spool is damaged: {outcome}. The file is kept as {aside}", max(0, lost))
+        return Loss(aside, f"the spool is corrupt: {outcome}. The file is kept as {aside}", max(0, lost))
 
     def _column_names(self, table: str) -> list[str]:
         return [row[1] for row in self._execute(f"PRAGMA table_info({table})")]
@@ -292,8 +292,8 @@ def is_unwritable(path: str, error: Exception) -> bool:
 
 _IN_USE = (
     "another client or program is using it. That may be this very program: under Flask's reloader or gunicorn, in a "
-    "notebook's cell that is run again, or in a process that multiprocessing spawns, which imports __main__ anew. Give "
-    'a directory, as in spool="spool/": each client then takes a file of its own'
+    "notebook's cell that is run again, or in a process that multiprocessing spawns, which imports __main__ again. "
+    'Give a directory, as in spool="spool/": each client then takes a file of its own'
 )
 
 

@@ -144,5 +144,5 @@ class Writer:
                 self._outbox = self._start(Default.SPOOL if isinstance(spool, SpoolDirectory) else path)
             except sqlite3.OperationalError as error:
                 # After a fork during a transaction, the child's SQLite takes the file as locked for ever.
-                log.warning("this forked process goes on without a spool: %s", error)
+                log.warning("this forked process continues without a spool: %s", error)
                 self._outbox = self._start(None)

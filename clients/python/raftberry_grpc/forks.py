@@ -193,7 +193,7 @@ def warn_of_hanging_forks() -> None:
     """Warn once for each process. The guard below does not see the forks of `subprocess` or of C libraries."""
     if _is_debian_13_build():
         log.warning(
-            "Debian 13's gRPC %s hangs for good if this program forks, as bluepy and picamera2 do. %s",
+            "Debian 13's gRPC %s hangs permanently if this program forks, as bluepy and picamera2 do. %s",
             grpc.__version__,
             upstream.remedy(),
         )

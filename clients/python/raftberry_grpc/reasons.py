@@ -13,7 +13,7 @@ _OTHER_CLUSTER: Final = (
     "restored, make a new token, or fetch the new certificate"
 )
 _NO_TLS: Final = (
-    "what listens there does not speak TLS: a node's web port, a node without encryption (then leave out --ca and the "
+    "what listens there does not speak TLS: a node's web port, a node without encryption (then omit --ca and the "
     "token), or another program"
 )
 _WEB_PORT: Final = "what listens there speaks no gRPC: a node's web port, or another program"

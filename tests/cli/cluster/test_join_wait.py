@@ -158,7 +158,7 @@ def test_an_expired_wait_casts_no_doubt_on_the_join(monkeypatch, capsys) -> None
     with pytest.raises(OutcomeUnknown) as expired:
         forming._watch_catching_up(node, forming._Deadline(parse_duration("20s")))
     assert main._report_error(expired.value, []) == main.EXIT_ERROR
-    assert capsys.readouterr().err.endswith("it goes on by itself: look with `raftberry status`\n")
+    assert capsys.readouterr().err.endswith("it continues in the background: look with `raftberry status`\n")
 
 
 @pytest.mark.parametrize("role", [cluster_pb2.ROLE_LEARNER, cluster_pb2.ROLE_FOLLOWER])

@@ -9,8 +9,8 @@ from appliance.model import Member
 from appliance.peers.founding import FounderResponse
 from appliance.storage.identity import Identity
 
-STOPS = "the restored node will stop it: b will stand by for good"
-GOES_ON = "b, c will go on as a second cluster"
+STOPS = "the restored node will stop it: b will stand by permanently"
+GOES_ON = "b, c will continue as a second cluster"
 REST_STOPS = "what still runs of that cluster: b will stand by"
 SILENT = "not found running"
 MAY_GO_ON = "unless it has run for a minute"

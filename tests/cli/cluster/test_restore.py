@@ -182,7 +182,7 @@ def test_keep_ca_warns_of_the_ca_that_a_fresh_installation_has_made(restore_over
     Keyring(tmp_path / "data").found(stored_identity(tmp_path / "data").cluster_id)
     said = restore_over("--keep-ca").err
     assert "is the CA of another cluster than the backup's" in said
-    assert "go on" not in said
+    assert "keep their" not in said
 
 
 @pytest.mark.parametrize(

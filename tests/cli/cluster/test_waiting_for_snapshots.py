@@ -78,7 +78,7 @@ def playbook(link: BadLink, _monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(
     ("wait", "ending", "words"),
-    [(join, OutcomeUnknown, "begun anew three times"), (playbook, SystemExit, "gets no further")],
+    [(join, OutcomeUnknown, "restarted three times"), (playbook, SystemExit, "gets no further")],
 )
 def test_the_wait_ends_for_a_snapshot_that_goes_in_circles(monkeypatch, wait, ending, words):
     with returning() as back, pytest.raises(ending, match=words):

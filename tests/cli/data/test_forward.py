@@ -186,7 +186,7 @@ def test_a_bad_line_that_comes_alone_is_skipped(node, raftberry: Raftberry, rece
     receiver.answer = lambda lines: (400, "unable to parse") if bad in lines else (204, "")
     result = raftberry("forward", receiver.url, "--once")
     assert result.status == 2
-    assert f"refuses readings for good: {bad}" in result.err
+    assert f"permanently refuses readings: {bad}" in result.err
 
 
 def test_an_import_that_the_log_no_longer_has_is_sent_alone(node, raftberry: Raftberry, receiver):

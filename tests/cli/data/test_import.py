@@ -98,7 +98,7 @@ def test_a_database_of_home_assistant_is_imported_once(raftberry: Raftberry, tmp
     assert raftberry("import", str(recorder.path)).out.endswith(" 0 written now\n")
     refused = raftberry("import", str(recorder.path), "--sensor", "kitchen")
     assert refused.status == 1
-    assert "leave out the options for tables" in refused.err
+    assert "omit the options for tables" in refused.err
 
 
 @pytest.mark.parametrize(

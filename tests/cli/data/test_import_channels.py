@@ -59,7 +59,7 @@ def test_a_table_with_a_slip_keeps_its_times(tmp_path, first_count, second_count
     firsts = [f"{1704103200 + n},1" if n < first_count else "," for n in range(second_count)]
     rows = [f"{first},{1577872800 + max(n, 1)},{n}" for n, first in enumerate(firsts)]
     output, series = dry_run(tmp_path, ["time,a,time 2,b", *rows])
-    assert "1 reading is left out" in output
+    assert "1 reading is skipped" in output
     assert "2020-01-01" in series
 
 

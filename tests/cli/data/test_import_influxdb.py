@@ -197,7 +197,7 @@ def test_the_password_is_piped_in_or_in_the_environment(
         (b"<html>\n", (), "this is no answer of InfluxDB: '<html>"),
         (b"[1]\n", (), "this is no answer of InfluxDB: '[1]"),
         (b"", ("--policy", "week"), 'choose one with --policy: autogen, ye"ar'),
-        (b"", ("--sensor", "a"), "leave out the options for tables"),
+        (b"", ("--sensor", "a"), "omit the options for tables"),
     ],
 )
 def test_an_unreadable_database_is_refused(

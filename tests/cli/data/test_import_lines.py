@@ -71,7 +71,7 @@ def test_a_last_line_is_left_out_wherever_it_is_cut(without_node: Raftberry, tmp
     for length in range(1, len(last)):
         path.write_text(f"gas v=1 {THEN}\n{last[:length]}\0\0")
         result = without_node("import", str(path), "--dry-run")
-        assert "the last line is cut off and left out" in result.out
+        assert "the last line is cut off and skipped" in result.out
         assert "gas v: 1 reading," in result.out
     path.write_text(f"gas v=1 {THEN}\n{last}")
     assert "gas v: 2 readings" in without_node("import", str(path), "--dry-run").out

@@ -131,7 +131,7 @@ FAR_CELLS: Final = "".join(
         pytest.param(b" " * (8 << 20) + b"</sheetData>", "unpacks to 8 MiB", id="packed tightly"),
         pytest.param(FAR_CELLS + b"</sheetData>", "far below or beside", id="far beside"),
         pytest.param(b'<row r="99999999999"/></sheetData>', "far below or beside", id="far below"),
-        pytest.param(b"<row", "damaged", id="no XML"),
+        pytest.param(b"<row", "corrupt", id="no XML"),
     ],
 )
 def test_a_huge_or_damaged_sheet_is_refused(
@@ -206,7 +206,7 @@ def test_a_part_is_unpacked_no_further_than_its_declared_size(
 def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_path: Path) -> None:
     path = save(tmp_path, a=TABLE)
     path.write_bytes(path.read_bytes()[:500])
-    assert "the workbook is damaged or cut off" in raftberry("import", str(path)).err
+    assert "the workbook is corrupt or cut off" in raftberry("import", str(path)).err
 
 
 def test_the_command_loads_large_libraries_only_when_it_needs_them() -> None:

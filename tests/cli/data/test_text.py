@@ -156,7 +156,7 @@ def test_many_long_texts_fit_into_messages_and_longer_ones_are_counted(
     )
     assert raftberry("import", str(tmp_path / "a.csv")).status
     assert not node.texts
-    assert "1 text left out" in raftberry("import", str(tmp_path / "a.csv"), "--yes").err
+    assert "1 text skipped" in raftberry("import", str(tmp_path / "a.csv"), "--yes").err
     assert node.texts == {("a", "b"): texts}
 
 

@@ -117,7 +117,7 @@ def test_a_reading_has_no_latest_time_unless_one_is_given():
         ({}, {}),
         ({"file_bytes": (128 << 20) - 1}, {"spool_waiting": "99% of 128 MiB"}),
         ({"file_bytes": 128 << 20}, {"spool_waiting": "100% of", "spool_full": "new readings are lost"}),
-        ({"damaged_bytes": 7, "cut_bytes": 3}, {"spool_damaged": "7 bytes were damaged"}),
+        ({"damaged_bytes": 7, "cut_bytes": 3}, {"spool_damaged": "7 bytes were corrupt"}),
     ],
 )
 def test_a_spool_has_the_problems_of_its_contents(tmp_path, contents, problems):

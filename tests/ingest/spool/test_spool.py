@@ -109,7 +109,7 @@ def test_a_flipped_bit_or_a_cut_costs_only_its_record() -> None:
 
 
 @pytest.mark.parametrize("intact_count", [0, 1])
-@pytest.mark.parametrize(("is_cut", "words"), [(False, "were damaged"), (True, "may be lost")])
+@pytest.mark.parametrize(("is_cut", "words"), [(False, "were corrupt"), (True, "may be lost")])
 async def test_a_damaged_or_cut_end_is_reported(
     tmp_path: Path, intact_count: int, is_cut: bool, words: str
 ) -> None:

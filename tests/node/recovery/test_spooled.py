@@ -101,7 +101,7 @@ def test_a_salvage_gives_the_spool(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("fault", "kept", "words"),
     [
-        ("damage", [0, 2], "are damaged"),
+        ("damage", [0, 2], "are corrupt"),
         ("later format", [], "format 2 is newer"),
         ("folder", [], "directory"),
     ],

@@ -24,7 +24,7 @@ async def test_a_problem_names_its_node_and_programs_get_its_text() -> None:
         node.other_problems.append(lambda: [Problem("hot", "it is hot"), Problem("cold", "")])
         node.core.on_down(MemberId(3))
         status = node.status()
-    advice = "if it is gone for good, replace it, or type `sudo raftberry members remove node-3`"
+    advice = "if it is permanently gone, replace it, or type `sudo raftberry members remove node-3`"
     absent = Problem("not_connected", f"node-3 is not connected; tried node-3:7441; {advice}", node="node-3")
     assert status.problems == (absent, Problem("hot", "it is hot", node="node-1"))
     assert status.alarms == (absent.text, "it is hot")

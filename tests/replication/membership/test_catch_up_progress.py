@@ -70,7 +70,7 @@ def test_the_receiver_counts_its_attempts_across_terms_and_tells_each_new_leader
             for core in (back.leader, back.machine.core):
                 status = core.membership.catch_up.status_of(back.member)
                 assert (status.progressing, status.snapshot_bytes) == (is_progressing, back.reach_bytes)
-                assert ("has begun anew" in said(core)) != is_progressing
+                assert ("has restarted" in said(core)) != is_progressing
                 assert is_progressing or status.seconds_left is None
         back.finish()
         assert not said(back.leader) + said(back.machine.core)

@@ -49,8 +49,8 @@ def test_each_side_of_a_cut_tells_what_it_means_and_the_copy_what_to_type(home: 
     home.run_for(3 * MINUTE_MS)
     off, alone = sorted((text for text, _ in notifications(home)), reverse=True)
     assert off == "The replica n2 has not answered for 2 min: new readings are stored on n1 only"
-    assert "if n1 is gone for good, type `sudo raftberry recover` on n2" in alone
-    assert alone.index("recover --moved-card") < alone.index("gone for good")
+    assert "if n1 is permanently gone, type `sudo raftberry recover` on n2" in alone
+    assert alone.index("recover --moved-card") < alone.index("permanently gone")
     home.connect()
     home.run_for(MINUTE_MS)
     assert ("The replica n2 follows again", False) in notifications(home)
@@ -166,7 +166,10 @@ def test_an_earlier_member_of_the_same_name_does_not_pass_for_the_join(
     first.me = replace(first.me, superseded=(ClusterId(4),), recovered_index=1)
     first.check_hello(hello)
     home.run_for(20 * SECOND_MS)
-    assert "ends with the join, or by itself after 7 days" in first.membership.superseding.left_behind()["n2"]
+    assert (
+        "ends with the join, or automatically after 7 days"
+        in first.membership.superseding.left_behind()["n2"]
+    )
     monkeypatch.setattr("appliance.replication.membership.superseding.RETURNED_SHOWN_NS", 0)
     home.run_for(20 * SECOND_MS)
     assert not first.membership.superseding.left_behind()

@@ -59,7 +59,8 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
             told_by_first(made, machine)
             assert machine.core.role in (Role.LEADER, Role.FOLLOWER)
             assert (
-                "this cluster goes on, and there are two now" in machine.core.membership.superseding.problem()
+                "this cluster continues, and there are two now"
+                in machine.core.membership.superseding.problem()
             )
         assert [machine.told.outlived for machine in made.machines.values()] == [[], [NEW], [NEW]]
         # The alarm ends when no peer repeats it: the member was removed, or its node ended.
@@ -83,7 +84,9 @@ def test_both_clusters_report_a_majority_that_goes_on_and_the_targets_are_notifi
             assert bool(recovered.problem()) == (second > 10)
             told_by_first(made, made.leader)
             made.run_for(1_000)
-        assert recovered.problem().startswith(f"{name} goes on with the cluster from which n1 was recovered")
+        assert recovered.problem().startswith(
+            f"{name} continues with the cluster from which n1 was recovered"
+        )
         made.run_for(100_000)
         begun, ended = (text for text, _ in notifications(made) if text.startswith(f"Node {name}:"))
         assert begun.startswith(f"Node {name}: n1 was made the new cluster")

@@ -62,7 +62,7 @@ def another_sites_secret(pc: Controller) -> None:
     raftberry("secret", "create", str(pc.secret))
     pc.refusal("another site's secret", "has another secret", "raftberry_new_secret")
     for_one_host = ("-e", "raftberry_new_secret=true", "--limit", "pi-2")
-    pc.refusal("a new secret for one host", "Leave out --limit", options=for_one_host)
+    pc.refusal("a new secret for one host", "Omit --limit", options=for_one_host)
     right.replace(pc.secret)
 
 

@@ -82,7 +82,7 @@ class Recipes:
 
     def backups(self) -> None:
         self._type(self._first, "sudo raftberry backup monday.backup")
-        assert "is sound" in self._type(self._first, "sudo raftberry restore --check monday.backup")
+        assert "is intact" in self._type(self._first, "sudo raftberry restore --check monday.backup")
         assert "warning" in self._manual.type_any(self._first, "sudo raftberry auto-backup on /srv/backups")
         wait_until(
             "a backup on the system's disk", lambda: list(self._first.root.glob("srv/backups/*.backup"))

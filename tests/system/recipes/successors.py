@@ -111,7 +111,7 @@ class SuccessorRecipes(Recipes):
         pi, nas = self._first, self._pis[NAS]
         self._type(pi, "sudo raftberry backup --local saved.backup")
         said = self._type(nas, "sudo raftberry restore saved.backup --keep-ca")
-        assert "will stop it: pi-1 will stand by for good" in " ".join(said.split())
+        assert "will stop it: pi-1 will stand by permanently" in " ".join(said.split())
         self._await_problem(pi, "superseded")
         self._house.await_devices("plug")
         assert "a session of its own" not in status(nas)

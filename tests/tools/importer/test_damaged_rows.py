@@ -29,7 +29,7 @@ def test_a_last_line_that_is_visibly_cut_is_left_out(
         monkeypatch.setattr(blocks, "block_characters", lambda _: 1)
     found, report = read_with_report(tmp_path, whole + cut, skips_bad_cells=skips)
     assert found["logger", "t"] == ONE
-    assert report.notes == (f"the last line is cut off and left out: {cut!r}",)
+    assert report.notes == (f"the last line is cut off and skipped: {cut!r}",)
 
 
 @pytest.mark.parametrize(
@@ -59,13 +59,13 @@ def test_a_short_row_is_named(tmp_path: Path) -> None:
 def test_a_cut_first_line_is_no_header(tmp_path: Path, cut: str, row: str) -> None:
     found, report = read_with_report(tmp_path, f"{cut}\n{row}")
     assert found == {("logger", "value"): ONE}
-    assert report.notes == (f"line 1 is left out because it does not fit the table: {cut!r}",)
+    assert report.notes == (f"line 1 is skipped because it does not fit the table: {cut!r}",)
 
 
 def test_a_line_that_zero_bytes_cut_is_not_joined_to_the_next(tmp_path: Path) -> None:
     found, report = read_with_report(tmp_path, "time,t\n2026-01-05 09:00,2" + "\0" * 8 + ROW)
     assert found == {("logger", "t"): ONE}
-    assert report.notes == ("1 line that zero bytes cut off is left out, such as '2026-01-05 09:00,2'",)
+    assert report.notes == ("1 line that zero bytes cut off is skipped, such as '2026-01-05 09:00,2'",)
 
 
 @pytest.mark.parametrize(

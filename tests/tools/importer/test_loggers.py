@@ -79,7 +79,7 @@ def test_the_rows_before_a_cut_are_read_wherever_it_is(
 def test_only_a_last_line_without_a_line_end_is_left_out_with_a_note(tmp_path: Path) -> None:
     found, report = read_with_report(tmp_path, f"time,t\n{ROW}2026-01-0")
     assert found == {("logger", "t"): ONE}
-    assert report.notes == ("the last line is cut off and left out: '2026-01-0'",)
+    assert report.notes == ("the last line is cut off and skipped: '2026-01-0'",)
     assert read_with_report(tmp_path, f"time,t\n{ROW}2026-01-06,2")[1].row_count == 2
     for content in (f"time,t\n{ROW}2026-01-0\n", f"time,t\n{ROW}2026-01-0\n{TEN},1"):
         with pytest.raises(FileRefused, match="line 3"):

@@ -259,9 +259,7 @@ def test_a_number_without_a_date_is_refused_only_if_it_may_be_an_hour(tmp_path: 
 
 def test_numbers_without_a_time_are_named(tmp_path: Path) -> None:
     _, report = read_with_report(tmp_path, f"time,t\n,°C\n{TEN},1\n,2\n,3\n")
-    assert report.notes == (
-        "warning: 2 rows have numbers and no time, the first in line 4, and are left out",
-    )
+    assert report.notes == ("warning: 2 rows have numbers and no time, the first in line 4, and are skipped",)
 
 
 @pytest.mark.parametrize(

@@ -89,9 +89,7 @@ if TYPE_CHECKING:
 )
 @click.option("--metric", default="", help="Metric of all readings.  [default: the name of the column]")
 @click.option("--prefix", default="", metavar="TEXT", help="Put this text before the name of every sensor.")
-@click.option(
-    "--start", type=TimeType(), help="Leave out readings before this time: ISO 8601, epoch, or -1h."
-)
+@click.option("--start", type=TimeType(), help="Skip readings before this time: ISO 8601, epoch, or -1h.")
 @click.option("--policy", default="", metavar="NAME", help="Read this retention policy of InfluxDB.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be written.")
 @click.option(
@@ -166,7 +164,7 @@ def import_files(
                 except (FileRefused, PermissionDenied, SeriesLimitReached) as error:
                     if options.skips_optional_columns or not _may_blame_optional(collected, error):
                         raise
-                    warning = f"warning: the columns with an unknown unit are left out, because {error}"
+                    warning = f"warning: the columns with an unknown unit are skipped, because {error}"
                     options = replace(options, skips_optional_columns=True)
 
 

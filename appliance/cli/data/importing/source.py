@@ -137,7 +137,7 @@ def _read_influxdb(
 ) -> SourceSummary:
     """Read a running InfluxDB into `collected`. Options for tables are rejected."""
     if options.has_other_than("is_integer"):
-        raise FileRefused("a database names its series and times itself: leave out the options for tables")
+        raise FileRefused("a database names its series and times itself: omit the options for tables")
     password = os.environ.get(PASSWORD_VARIABLE) or (_ask_password(database) if database.user else "")
     with _progress_bar(database) as show:
         report = read_database(
@@ -167,7 +167,7 @@ def _read_file(
     is_database = is_sqlite(path)
     has_sheets = is_workbook(path)
     if options.sheets and not has_sheets:
-        raise FileRefused("it is no workbook: leave out --sheet")
+        raise FileRefused("it is no workbook: omit --sheet")
     form = None
     if not is_database and not has_sheets:
         check_is_text(path)
@@ -175,7 +175,7 @@ def _read_file(
         if form is None and holds_lines(path):
             return _read_lines(path, source_name(file), collected, options, policy)
     if policy:
-        raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
+        raise FileRefused("it is not InfluxDB's and has no retention policies: omit --policy")
     if is_database:
         return _read_history(path, source_name(file), collected, options)
     file_sensor = options.sensor or _sensor_of(file)
@@ -208,7 +208,7 @@ def _read_backup(
 ) -> SourceSummary:
     """Read the readings and roll-ups of a Raftberry backup into `collected`. Options for tables are rejected."""
     if policy or options.has_other_than():
-        raise FileRefused("a backup names its series and times itself: leave out the options for tables")
+        raise FileRefused("a backup names its series and times itself: omit the options for tables")
     # Its reader loads the whole node, which takes longer than the import of a small table.
     count, corrections = importlib.import_module("appliance.tools.importer.backup").read_backup(
         path, collected
@@ -272,7 +272,7 @@ def _read_history(path: Path, name: str, collected: Collected, options: ImportOp
     """Read Home Assistant's recorder database into `collected`. Options for tables are rejected."""
     check_is_history(path)
     if options.has_other_than():
-        raise FileRefused("a database names its series and times itself: leave out the options for tables")
+        raise FileRefused("a database names its series and times itself: omit the options for tables")
     with _progress_bar(name) as show:
         report = read_history(path, collected, show)
     rows = report.state_count + report.text_count + report.statistic_count
@@ -288,7 +288,7 @@ def _read_lines(
     if options.time_unit in WALL_UNITS:
         raise FileRefused("its times count from 1970: --time-unit is s, ms, us or ns")
     if options.has_other_than("time_unit", "skips_bad_cells", "is_integer"):
-        raise FileRefused("its lines name series and times themselves: leave out the options for tables")
+        raise FileRefused("its lines name series and times themselves: omit the options for tables")
     with _progress_bar(name, path) as show:
         report = read_lines(
             path,

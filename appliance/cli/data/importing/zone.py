@@ -31,7 +31,7 @@ def ask_zone(file_name: str, doubt: ZoneDoubt) -> Zone:
         # Another zone would shift the readings against the stored ones, and replace those.
         reason += ". Up to version 0.8.0, such times were imported as UTC"
         del choices["UTC"]
-        choices = {"UTC": "times in UTC and to go on with such imports", **choices}
+        choices = {"UTC": "times in UTC and to continue such imports", **choices}
     options = ", or ".join(f"--timezone {zone} for {meaning}" for zone, meaning in choices.items())
     if not is_at_terminal():
         raise RaftberryError(f"{file_name}: {reason}. Nothing was written: give {options}")

@@ -49,7 +49,7 @@ class BrokerCertificate:
             try:
                 self._own = hosts, self._issue(folder, hosts)
             except DataDirectoryRefused as error:
-                raise OSError(f"{folder} is damaged, and can be deleted") from error
+                raise OSError(f"{folder} is corrupt, and can be deleted") from error
             except StorageFailed as error:
                 raise OSError(f"its certificate cannot be written to {folder}") from error
         return self._own[1]

@@ -174,7 +174,7 @@ class Period:
         try:
             call()
         except Exception:
-            log.exception("the broker has failed, and begins anew")
+            log.exception("the broker has failed, and restarts")
             self._has_failed = True
 
     def _wake_sessions(self) -> None:

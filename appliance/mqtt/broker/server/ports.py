@@ -91,4 +91,4 @@ def _allow_enough_files() -> None:
 def _reason(error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
         return "another program uses the port, such as Mosquitto; stop it (`sudo ss -ltnp` names it)"
-    return f"{error.strerror or error}; mend that"
+    return f"{error.strerror or error}; fix that"

@@ -66,7 +66,7 @@ def note_left_out(above: Sequence[Row], below: Sequence[Row], separator: str) ->
         return ""
     line, cells = found[0]
     more = f"; so are {len(found) - 1} more" if len(found) > 1 else ""
-    return f"line {line} is left out because it does not fit the table: {quoted(separator.join(cells))}{more}"
+    return f"line {line} is skipped because it does not fit the table: {quoted(separator.join(cells))}{more}"
 
 
 def unread_rows(above: Sequence[Row], below: Sequence[Row], separator: str) -> tuple[str, ...]:

@@ -282,7 +282,7 @@ def plan_wide_columns(
     Its header names the sensor and the metric of each column after the time.
     """
     if options.sensor_columns:
-        raise FileRefused("its first row names the sensors: leave out --sensor-column")
+        raise FileRefused("its first row names the sensors: omit --sensor-column")
     left_out = tuple(index for index in range(1, len(names)) if options.leaves_out(names[index], index))
     indexes = [index for index in range(1, len(names)) if not options.leaves_out(names[index], index)]
     if not indexes:

@@ -257,7 +257,7 @@ class ChannelConverter:
         if count := self.bad_times.count + self._untimed.count:
             yield (
                 f"warning: {counted(count, 'row of channels has', 'rows of channels have')} "
-                f"no time that can be read, and {'is' if count == 1 else 'are'} left out, "
+                f"no time that can be read, and {'is' if count == 1 else 'are'} skipped, "
                 f"such as {(self.bad_times.listed or self._untimed.listed)[0]}"
             )
 

@@ -207,7 +207,7 @@ def _read_whole_lines(source: _TableFile, collected: Collected) -> TableReport:
         raise refusal from None
     if not report.row_count:
         raise refusal
-    note = f"the last line is cut off and left out: {quoted(reader.unfinished)}"
+    note = f"the last line is cut off and skipped: {quoted(reader.unfinished)}"
     return replace(report, notes=(*report.notes, note))
 
 
@@ -369,7 +369,7 @@ class _TableReader:
                     counted(
                         text.cut_count, "line that zero bytes cut off is", "lines that zero bytes cut off are"
                     )
-                    + f" left out, such as {example}"
+                    + f" skipped, such as {example}"
                 )
 
     def _only_readings(self, layout: Layout, block: Block, text: OpenText) -> Block | None:

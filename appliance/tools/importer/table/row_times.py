@@ -193,8 +193,8 @@ class RowTimes:
         if self._blank_count:
             yield counted(
                 self._blank_count,
-                "row without values is left out: the clock skips its time in spring",
-                "rows without values are left out: the clock skips their times in spring",
+                "row without values is skipped: the clock skips its time in spring",
+                "rows without values are skipped: the clock skips their times in spring",
             )
 
     def bare_date_note(self) -> str:

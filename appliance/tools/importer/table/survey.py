@@ -313,17 +313,17 @@ class Survey:
             )
         if self._footers:
             (line, _), footer = min(self._footers.items())
-            notes.append(f"text below the times is left out, such as {quoted(footer)} in line {line}")
+            notes.append(f"text below the times is skipped, such as {quoted(footer)} in line {line}")
         if self._remark:
             notes.append(
-                f"text beyond the named columns is left out, such as {quoted(self._remark[1])} "
+                f"text beyond the named columns is skipped, such as {quoted(self._remark[1])} "
                 f"in line {self._remark[0]}"
             )
         if self._untimed_count:
             notes.append(
                 f"warning: {counted(self._untimed_count, 'row has', 'rows have')} numbers and no time, "
                 f"the first in line {self._first_untimed_line}, "
-                f"and {'is' if self._untimed_count == 1 else 'are'} left out"
+                f"and {'is' if self._untimed_count == 1 else 'are'} skipped"
             )
         clock_names = [
             names[column.column_index]
@@ -468,7 +468,7 @@ class Survey:
             else "",
             left_out=tuple(f"column {index + 1}" for index in foreign),
         )
-        advice = "if so, import each table by itself, with --time and --leave-out"
+        advice = "if so, import each table separately, with --time and --leave-out"
         return f"warning: {text}; {advice}", (leaving_out,)
 
     def check_has_times(self) -> None:

@@ -271,7 +271,7 @@ def _plan_by_format(
 ) -> TimePlan:
     """Build the time plan for an explicit --time-format."""
     if options.counts_hours:
-        raise FileRefused("--time-format reads times of the clock: leave out --count-hours, or the format")
+        raise FileRefused("--time-format reads times of the clock: omit --count-hours, or the format")
     parts = compile_format(options.time_format).groupindex
     zone, source = (UTC_ZONE, "") if "zone" in parts else _zone_of(names, layout.stated_zone, options)
     if "utc" in parts and source == "--timezone" and zone is UTC_ZONE:

@@ -142,7 +142,7 @@ def test_text_below_a_date_is_no_footer_in_a_column_with_another_role(tmp_path, 
     found, report = read_with_report(tmp_path, f"{header}\n{dated}\n{worded}\n", **options)
     expected = read(tmp_path, f"{header}\n{worded}\n{dated}\n", **options)
     assert found == {series: sorted(readings) for series, readings in expected.items()}
-    assert not any("left out" in note for note in report.notes)
+    assert not any("skipped" in note for note in report.notes)
 
 
 def test_a_row_of_footers_is_not_read_again_for_each_channel(tmp_path):
