@@ -32,7 +32,7 @@ def unpack(commit: str, folder: Path) -> Stored:
 def test_each_recorded_level_has_stored_data_with_its_additions(tmp_path: Path) -> None:
     archives = [unpack(commit, tmp_path / commit) for commit in RECENT]
 
-    assert sorted(stored.level for stored in archives) == LEVELS
+    assert sorted({stored.level for stored in archives}) == LEVELS
     for stored in archives:
         if stored.level >= features.V0_10:
             check_recorded_20(stored.answers("killed"), PARTS)

@@ -68,14 +68,28 @@ def random_history(level: int, seed: int, *, entry_count: int = 150) -> list[str
     It reaches a later level than `features.OLDEST` through that one.
     """
     rng = Random(seed)
-    node = Writer(features.FIRST, seed, OPTIONS)
     raised_at = rng.randrange(25 if seed % 2 else 5)
+    raises = {raised_at: features.OLDEST}
+    if level > features.OLDEST:
+        raises[raised_at + entry_count // 5] = level
+    return _history(rng, seed, raises, entry_count)
+
+
+def new_cluster_history(level: int, seed: int) -> list[str]:
+    """Return steps for `replay`, of a cluster whose first entry raises it to `level`.
+
+    They need no rule of an earlier level, so they can be replayed whole when those rules are gone.
+    """
+    return _history(Random(seed), seed, {0: level}, entry_count=150)
+
+
+def _history(rng: Random, seed: int, raises: dict[int, int], entry_count: int) -> list[str]:
+    """raises: the new levels, by the numbers of their entries."""
+    node = Writer(features.FIRST, seed, OPTIONS)
     history = []
     for number in range(entry_count):
-        if number == raised_at:
-            node.raise_level(features.OLDEST)
-        elif number == raised_at + entry_count // 5 and level > features.OLDEST:
-            node.raise_level(level)
+        if number in raises:
+            node.raise_level(raises[number])
         else:
             operations = [_proposed(rng, node) for _ in range(rng.randint(1, 3))]
             node.apply(*operations, elapsed_ns=rng.choice([0, SECOND, SECOND, MINUTE]))

@@ -12,12 +12,13 @@ import json
 import runpy
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from appliance import features
 from tests.state.releases import recordings, replay
 from tests.state.releases.fleets import fleet_history
-from tests.state.releases.histories import after_upgrade, random_history, subjects_of
+from tests.state.releases.histories import after_upgrade, new_cluster_history, random_history, subjects_of
 from tests.state.releases.recordings import levels_before, save
 from tests.state.releases.subjects import subject_history
 
@@ -43,6 +44,22 @@ def _replay_in(tree: Path, jobs: list[tuple[object, ...]], function: str = "repl
         check=True,
     )
     return json.loads(done.stdout)
+
+
+def compare_random(
+    tree: Path, level: int, folder: Path | None, kind: str, history_of: Callable[[int, int], list[str]]
+) -> None:
+    recorded = []
+    for seed in range(RECORDED_COUNT if folder else SEED_COUNT):
+        print(f"level {level}, seed {seed}", end="\r", flush=True)
+        history = history_of(level, seed)
+        ours = replay.replay(history)
+        theirs, *from_ours = _replay_in(tree, [(history,), *((history, store) for store in ours["stores"])])
+        for other in (ours, *from_ours, *(replay.replay(history, store) for store in theirs["stores"])):
+            check_lines(other["lines"], theirs["lines"])
+        recorded.append({"history": history, **theirs})
+    print(f"level {level}: the same answers to {len(recorded)} histories, also from each other's stores")
+    save(folder, level, kind, recorded)
 
 
 def compare_subjects(tree: Path, level: int, folder: Path | None) -> None:
@@ -110,17 +127,8 @@ def main(tree: Path, folder: Path | None = None) -> None:
     if level < features.OLDEST:
         print(f"level {level}: not compared, because no node of it can be a peer")
         return
-    recorded = []
-    for seed in range(RECORDED_COUNT if folder else SEED_COUNT):
-        print(f"level {level}, seed {seed}", end="\r", flush=True)
-        history = random_history(level, seed)
-        ours = replay.replay(history)
-        theirs, *from_ours = _replay_in(tree, [(history,), *((history, store) for store in ours["stores"])])
-        for other in (ours, *from_ours, *(replay.replay(history, store) for store in theirs["stores"])):
-            check_lines(other["lines"], theirs["lines"])
-        recorded.append({"history": history, **theirs})
-    print(f"level {level}: the same answers to {len(recorded)} histories, also from each other's stores")
-    save(folder, level, "level", recorded)
+    compare_random(tree, level, folder, "level", random_history)
+    compare_random(tree, level, folder, "new", new_cluster_history)
     compare_young(tree, level, folder)
     compare_upgrades(tree, level, folder)
     compare_subjects(tree, level, folder)

@@ -101,6 +101,18 @@ def test_a_store_of_the_release_goes_on_as_it_did_there(level: int, seed: int) -
         check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
 
 
+@pytest.mark.parametrize("level", [level for level in LEVELS if level >= features.V0_10])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
+def test_a_cluster_that_begins_at_a_level_has_the_results_and_hashes_of_the_release(
+    level: int, seed: int
+) -> None:
+    theirs = recorded(level, "new")[seed]
+
+    assert is_raise(theirs["history"][0])
+    for store in (None, *theirs["stores"]):
+        check_lines(replay(theirs["history"], store)["lines"], theirs["lines"])
+
+
 @pytest.mark.parametrize(
     ("level", "name"),
     [

@@ -144,9 +144,11 @@ def test_an_entry_of_the_log_has_no_new_field() -> None:
 
 
 def test_the_results_of_apply_were_not_recorded_again() -> None:
-    files = sorted(FOLDER.glob(f"*-{LEVEL}.json.xz"))
+    new_clusters = FOLDER / f"new-{LEVEL}.json.xz"
+    others = sorted(set(FOLDER.glob(f"*-{LEVEL}.json.xz")) - {new_clusters})
 
-    assert hashlib.sha256(b"".join(map(Path.read_bytes, files))).hexdigest()[:16] == "7e7cdd70b58f9949"
+    assert hashlib.sha256(b"".join(map(Path.read_bytes, others))).hexdigest()[:16] == "7e7cdd70b58f9949"
+    assert hashlib.sha256(new_clusters.read_bytes()).hexdigest()[:16] == "452a8ad8d14df507"
 
 
 @pytest.mark.parametrize("subject", subjects_of(LEVEL))
