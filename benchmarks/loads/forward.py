@@ -35,7 +35,7 @@ from benchmarks.harness.checkouts import programs_of
 from benchmarks.loads import house
 from benchmarks.loads.house import Step, take_steps
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.alarms.notify.test_http_post import make_certificate
+from tests.alarms.notify.certificates import make_certificate
 from tests.process.support.nodes import THIS_TREE, Cluster, Command, Node, Program, wait_for
 
 SECOND_NS: Final = 10**9

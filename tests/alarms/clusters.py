@@ -9,7 +9,7 @@ from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import Cluster, Machine
-from tests.replication.retention.test_keeper import _Serving, write
+from tests.replication.retention.writing import Serving, write
 
 SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
@@ -48,4 +48,4 @@ def notifications_of_the_leader(made: Cluster) -> list[tuple[str, bool]]:
 def report_own_problems(machine):
     """Give a bare core the list of problems that the runtime would."""
     notifier = machine.alarm_jobs.node_problems.notifier
-    notifier.list_problems = lambda: own_problems(machine.core, _Serving(machine))
+    notifier.list_problems = lambda: own_problems(machine.core, Serving(machine))

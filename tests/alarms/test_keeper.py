@@ -24,7 +24,7 @@ from tests.alarms.clusters import (
     submit,
 )
 from tests.replication.harness import Cluster
-from tests.replication.retention.test_keeper import write
+from tests.replication.retention.writing import write
 
 pytestmark = pytest.mark.slow
 

@@ -18,7 +18,7 @@ from appliance.state.retention import complete_windows
 from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, cluster
-from tests.replication.retention.test_keeper import submit, write
+from tests.replication.retention.writing import submit, write
 from tests.state.corrections.changes import strike, within
 from tests.state.fakes import seeds
 

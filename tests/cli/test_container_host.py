@@ -18,7 +18,7 @@ from appliance.cli.main import cli
 from appliance.host import container
 from tests.cli.conftest import Raftberry
 from tests.cli.served_node import ServedNode
-from tests.tools.importer.test_home_assistant import HOUR, Recorder
+from tests.tools.importer.recorder import HOUR, Recorder
 
 SCRIPT: Final = Path(__file__).resolve().parents[2] / "packaging/container/raftberry"
 

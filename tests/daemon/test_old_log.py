@@ -21,7 +21,7 @@ from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_journal import DAMAGED_FILE
 from appliance.storage.recovery import recover
 from appliance.storage.store import StoreBatch
-from tests.node.recovery.test_force_new_cluster import entry_of, open_directory
+from tests.node.recovery.founders import entry_of, open_directory
 
 LAST = 80
 HARD = HardState(2, MemberId(12), LAST - 30, LAST)

@@ -13,7 +13,7 @@ from appliance.daemon.founding.preparing import check_configuration_read
 from appliance.daemon.lifecycle import Lifecycle
 from appliance.errors import ConfigurationError
 from appliance.host.notify import Notifier
-from tests.node.recovery.test_force_new_cluster import make_founder
+from tests.node.recovery.founders import make_founder
 
 
 def test_only_a_node_that_has_run_starts_without_its_conf_d(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from appliance.model import MeterKind
 from appliance.state.operations import set_series
 from tests.state.descriptions.changes import discover, own, own_device
 from tests.state.fakes import Cluster, delete_without_roll_ups, write
-from tests.tsdb.index.test_search import Store
+from tests.tsdb.index.stores import Store
 
 SENSOR = "zigbee2mqtt/Hall"
 TEMPERATURE = (SENSOR, "temperature")

@@ -12,7 +12,7 @@ import pytest
 
 from appliance.host.programs import guardian
 from tests.process.support.nodes import wait_for
-from tests.process.test_locks import is_running, pids_in
+from tests.process.support.pids import is_running, pids_in
 
 COMMAND = """
 import os, sys, time

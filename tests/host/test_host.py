@@ -14,16 +14,7 @@ from appliance.host.machine_id import board_serial, machine_id, present_host
 from appliance.host.notify import Notifier, from_environment
 from appliance.host.sensors import read_sensors
 from appliance.model import MachineId
-
-
-def make_root(root: Path, *, machine: str = "", serial: str = "") -> Path:
-    (root / "etc").mkdir(parents=True)
-    (root / "proc/device-tree").mkdir(parents=True)
-    if machine:
-        (root / "etc/machine-id").write_text(f"{machine}\n")
-    if serial:
-        (root / "proc/device-tree/serial-number").write_bytes(serial.encode() + b"\0")
-    return root
+from tests.host.roots import make_root
 
 
 def test_the_same_card_in_another_board_is_another_machine(tmp_path: Path) -> None:

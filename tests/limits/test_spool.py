@@ -11,7 +11,7 @@ from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.ingest.spool.spool import scan
 from appliance.storage.spool_frames import FRAME_OVERHEAD_BYTES, MARKER, SLICE_BYTES, encode_frames
 from tests.ingest.spool.memory import MemorySpoolFile
-from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
+from tests.ingest.spool.spool_files import SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, memory_node
 from tests.state.broker import changes as c
 

@@ -21,7 +21,7 @@ from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import BrokerAddress
 from raftberry.internal.v1 import command_pb2
-from tests.alarms.notify.test_requests import message
+from tests.alarms.notify.messages import message
 from tests.mqtt.mosquitto import Mosquitto
 
 TARGET = Target("broker", "mqtt", "mqtt:home/alarms")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from appliance.util.addresses import read_address
-from tests.node.access.test_passwords import MOSQUITTO_HASHES
+from tests.node.access.mosquitto_hashes import MOSQUITTO_HASHES
 from tests.process.support.client import latest_of, values_of
 from tests.process.support.mqtt import (
     ACCEPTED,

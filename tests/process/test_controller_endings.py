@@ -13,7 +13,7 @@ import pytest
 
 from raftberry_grpc import Client, LockTimeout
 from tests.process.support.nodes import Command, Node, wait_for
-from tests.process.test_locks import is_running, pids_in
+from tests.process.support.pids import is_running, pids_in
 
 CONTROLLER = """
 import contextlib, fcntl, itertools, os, pathlib, signal, sys, time

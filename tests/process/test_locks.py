@@ -7,11 +7,11 @@ import signal
 from contextlib import ExitStack
 from pathlib import Path
 
-import psutil
 import pytest
 
 from raftberry_grpc import Client
 from tests.process.support.nodes import Command, Node, wait_for
+from tests.process.support.pids import is_running, pids_in
 
 STUBBORN = """
 trap '' TERM
@@ -26,17 +26,6 @@ def locking(node: Node, script: str, folder: Path, ttl: str = "1h") -> Command:
     return Command(
         "kv", "lock", "lock", "--ttl", ttl, "-e", node.socket, "--", "sh", "-c", script, str(folder)
     )
-
-
-def pids_in(file: Path) -> list[int]:
-    return [int(word) for word in file.read_text().split()] if file.exists() else []
-
-
-def is_running(pid: int) -> bool:
-    try:
-        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return False
 
 
 def test_three_commands_run_their_programs_one_after_the_other(node: Node, tmp_path: Path) -> None:

@@ -12,14 +12,15 @@ from msgspec.structs import replace
 
 from appliance.errors import Quarantined
 from appliance.host.machine_id import machine_id
-from appliance.storage.identity import IDENTITY_FILE, decode_identity, encode_identity, stored_identity
+from appliance.storage.identity import IDENTITY_FILE, encode_identity, stored_identity
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.storage.spool_frames import encode_frames
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 from raftberry.v1 import cluster_pb2, maintenance_pb2, maintenance_pb2_grpc, reading_pb2
 from raftberry_grpc.failures import from_call
-from tests.host.test_host import make_root
-from tests.process.support.nodes import Cluster, Node, Program, free_address, raftberry, wait_for
+from tests.host.roots import make_root
+from tests.process.support.boards import change_board
+from tests.process.support.nodes import Cluster, Node, Program, raftberry, wait_for
 
 
 @pytest.fixture
@@ -27,16 +28,6 @@ def cluster(tmp_path: Path, size: int) -> Iterator[Cluster]:
     with Cluster(tmp_path, size=size, secured=True) as made:
         made.form()
         yield made
-
-
-def change_board(node: Node) -> None:
-    """Let the node's board die, and prepare its card to start in another, at another address."""
-    node.kill()
-    file = node.data / IDENTITY_FILE
-    file.write_bytes(
-        encode_identity(replace(decode_identity(file.read_bytes()), machine="another", board=""))
-    )
-    node.peer_address = free_address()
 
 
 def confirm(node: Node) -> str:

@@ -6,7 +6,6 @@ import json
 import random
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 from paho.mqtt import subscribe
@@ -15,44 +14,15 @@ from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.alarm_steps import set_target
 from tests.process.support.client import texts_of, values_of
 from tests.process.support.membership import lead
-from tests.process.support.nodes import Cluster, Node, wait_for
+from tests.process.support.mqtt_devices import Devices, broker, reading_from, wait_stored
+from tests.process.support.nodes import Cluster, wait_for
 from tests.system.cluster.proxy import Proxy
 
-AT_ONCE = 100
+__all__ = ["broker"]
+
 LINK = ("nodes", "broker")
 TWICE_MAX = 20
 """The number of messages without a time that may be stored twice after a change of leader."""
-
-
-class Devices:
-    """One device sends a time with each value, the other sends the value alone.
-
-    `count` is the number of messages of each.
-    """
-
-    def __init__(self, broker: Mosquitto) -> None:
-        self._broker, self.count = broker, 0
-        self._first_ms = time.time_ns() // 1_000_000 - 3_600_000
-
-    def publish(self) -> None:
-        numbers = range(self.count, self.count + AT_ONCE)
-        self._broker.publish_all(
-            message
-            for number in numbers
-            for message in (
-                ("home/timed", json.dumps({"count": number, "received_at": self._first_ms + number})),
-                ("home/plain/count", str(number)),
-            )
-        )
-        self.count += AT_ONCE
-
-
-@pytest.fixture
-def broker(tmp_path: Path) -> Iterator[Mosquitto]:
-    mosquitto = Mosquitto(tmp_path / "mosquitto")
-    mosquitto.start()
-    yield mosquitto
-    mosquitto.stop()
 
 
 @pytest.fixture
@@ -61,10 +31,6 @@ def link(broker: Mosquitto) -> Iterator[tuple[Proxy, str]]:
     proxy = Proxy("127.0.0.1", random.Random(1), lambda _: LINK[0])
     yield proxy, proxy.listen(LINK[1], ("127.0.0.1", broker.port))
     proxy.close()
-
-
-def reading_from(address: str) -> dict[str, str]:
-    return {"RAFTBERRY_MQTT__URL": f"mqtt://{address}", "RAFTBERRY_MQTT__TOPICS": "home/#"}
 
 
 @pytest.fixture
@@ -79,14 +45,6 @@ def start_reading(start_cluster, broker: Mosquitto) -> Callable[..., Cluster]:
         return cluster
 
     return start
-
-
-def wait_stored(node: Node, devices: Devices) -> int:
-    """Wait for all messages, and return how many are stored twice. One with a time must be stored exactly once."""
-    everything = list(range(devices.count))
-    wait_for("timed messages", lambda: values_of(node, "home/timed", "count") == everything)
-    wait_for("plain messages", lambda: set(values_of(node, "home/plain", "count")) == set(everything))
-    return len(values_of(node, "home/plain", "count")) - devices.count
 
 
 def test_every_message_is_stored_though_the_leader_dies(start_reading, broker: Mosquitto) -> None:

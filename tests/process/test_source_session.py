@@ -7,9 +7,9 @@ import shutil
 import pytest
 
 from appliance.storage.identity import stored_identity
+from tests.process.support.boards import change_board
+from tests.process.support.mqtt_devices import Devices, broker, reading_from, wait_stored
 from tests.process.support.nodes import Node, raftberry, wait_for
-from tests.process.test_moved_card import change_board
-from tests.process.test_mqtt import Devices, broker, reading_from, wait_stored
 
 __all__ = ["broker"]
 

@@ -9,8 +9,8 @@ from appliance.names.policies import Policy, RollUp
 from appliance.replication.isolated_jobs import RETRY_NS, SHOWN_NS
 from appliance.state.operations import put_key, verify_state
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
-from tests.replication.retention.test_keeper import alarms_of, submit
-from tests.replication.retention.test_lag import count, house, run
+from tests.replication.retention.houses import count, house, run
+from tests.replication.retention.writing import alarms_of, submit
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ from appliance.node.membership.search import PeerSearch
 from appliance.replication.membership.changes import Changes
 from appliance.state.membership import RemoveMember
 from tests.simulation.bugs import Bug, Run, each_of, stubbing, without_and_with_bug
+from tests.simulation.member_changes import change, join
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, follower_of, leader_of, stop_clients
-from tests.simulation.test_membership import change, join
 from tests.simulation.world import World
 
 

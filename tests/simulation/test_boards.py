@@ -12,11 +12,11 @@ from appliance.storage.directory import DataDirectory
 from tests.simulation.boards import NEW_CLUSTER, recover_in_new_board, start_in_new_board
 from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.failure import require
+from tests.simulation.member_changes import change, is_voter, join
 from tests.simulation.moved_cards import image_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, isolate, process_of
-from tests.simulation.test_membership import change, is_voter, join
 from tests.simulation.world import World
 
 ELSEWHERE = "10.0.9.9:7441"

@@ -5,11 +5,11 @@ import pytest
 from appliance.consensus.events import ConsensusEvent
 from appliance.consensus.slow_link import SlowLink
 from appliance.node.status.leader_problems import slow_disk_problem
+from tests.simulation.backlogs import problem, slow_journals
+from tests.simulation.led_stages import append_large, led_stage
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
 from tests.simulation.script import Stage, process_of
-from tests.simulation.test_slow_leaders import problem, slow_journals
-from tests.simulation.test_weakened import append_large, led_stage
 
 STARVED, OVERLOADED = 5, 100
 """The percent of a core that the process uses."""

@@ -10,9 +10,9 @@ from appliance.model import Role
 from appliance.state.membership import DemoteMember, PromoteAll
 from tests.simulation.boards import NEW_CLUSTER, recover_in_new_board
 from tests.simulation.bugs import Bug, stubbing
+from tests.simulation.member_changes import ask, change, is_voter, join, role_of
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, leader_of, process_of, stage
-from tests.simulation.test_membership import ask, change, is_voter, join, role_of
 
 
 def test_the_first_goes_on_without_its_copy_which_catches_up_by_a_snapshot_and_gets_no_vote() -> None:

@@ -13,7 +13,7 @@ from tests.simulation.ablation.log import frame_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import Stage, process_of, stage
-from tests.simulation.test_installs import KEEPS_NO_LOG
+from tests.simulation.short_logs import KEEPS_NO_LOG
 
 
 def remove_by_force(asked: Machine, gone: Machine) -> None:

@@ -5,10 +5,10 @@ import pytest
 from appliance.errors import ConditionFailed, NoLeader, NotFound, OutcomeUnknown, Quarantined
 from appliance.model import Configuration, MemberId, hex_id
 from appliance.state.membership import AddLearner, DemoteMember, PromoteMember, RemoveMember, ReplaceMember
+from tests.simulation.member_changes import ask, change
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
 from tests.simulation.script import process_of, stage
-from tests.simulation.test_membership import ask, change
 
 NEW = AddLearner(MemberId(99), "new", "new:7441", promote=False)
 

@@ -4,9 +4,9 @@ import pytest
 
 from appliance.node.status.leader_problems import ELECTIONS_MAX, elections_problem
 from appliance.replication.membership import elections
+from tests.simulation.led_stages import election_count, led_stage
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import Stage, leader_of, process_of
-from tests.simulation.test_weakened import election_count, led_stage
 
 
 def problems(s: Stage) -> set[str]:

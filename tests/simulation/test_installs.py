@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from appliance.consensus import snapshot_chunks
 from appliance.errors import StorageFailed
 from appliance.model import Position, ValueType
-from appliance.replication.options import NodeOptions
 from appliance.replication.snapshots import receiver
 from appliance.replication.upkeep.checkpoints import Phase
 from appliance.state import StateOptions
@@ -22,9 +21,8 @@ from raftberry.internal.v1 import command_pb2
 from tests.simulation.ablation.snapshots import SMALL
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from tests.simulation.script import Call, Stage, process_of, stage
+from tests.simulation.short_logs import KEEPS_NO_LOG
 from tests.storage.memory import MemoryInstaller
-
-KEEPS_NO_LOG = NodeOptions(watch_keep_bytes=0, checkpoint_bytes_min=1 << 40)
 
 
 def written_and_left_behind(s: Stage) -> Call:

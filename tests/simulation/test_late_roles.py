@@ -2,9 +2,9 @@
 
 from appliance.model import Role
 from appliance.state.membership import DemoteMember
+from tests.simulation.member_changes import change
 from tests.simulation.script import process_of, stage
-from tests.simulation.test_installs import KEEPS_NO_LOG
-from tests.simulation.test_membership import change
+from tests.simulation.short_logs import KEEPS_NO_LOG
 
 
 def test_a_candidate_follows_the_sender_of_a_snapshot() -> None:

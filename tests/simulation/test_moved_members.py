@@ -12,6 +12,7 @@ from appliance.state.membership import AddLearner
 from tests.simulation.boards import recover_in_new_board
 from tests.simulation.bugs import Bug, Run, each_of, replacing, without_and_with_bug
 from tests.simulation.failure import require
+from tests.simulation.member_changes import change, is_voter, join
 from tests.simulation.moved_cards import Board, image_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
@@ -26,7 +27,6 @@ from tests.simulation.script import (
     process_of,
     stop_clients,
 )
-from tests.simulation.test_membership import change, is_voter, join
 from tests.simulation.world import Plan, World
 
 

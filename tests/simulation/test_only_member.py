@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.simulation.member_changes import join
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, leader_of, process_of
-from tests.simulation.test_membership import join
 
 
 @pytest.mark.parametrize(("other", "is_at_once"), [(None, True), ("learner", False), ("voter", False)])

@@ -7,10 +7,10 @@ import pytest
 from appliance.consensus.fitness import TRANSFERS_PER_HOUR_MAX
 from appliance.replication.membership.leadership_transfer import LeadershipTransfer
 from appliance.state.operations import put_key
+from tests.simulation.backlogs import build_backlog, problem, slow_journals, write_for
+from tests.simulation.led_stages import election_count, led_stage
 from tests.simulation.node import Machine
 from tests.simulation.script import Stage, leader_of, process_of
-from tests.simulation.test_slow_leaders import build_backlog, problem, slow_journals, write_for
-from tests.simulation.test_weakened import election_count, led_stage
 
 
 def use_cheap_cards(machines: list[Machine], seed: int = 0) -> None:

@@ -3,31 +3,13 @@
 import pytest
 
 from appliance.consensus.fitness import TRANSFERS_PER_HOUR_MAX
-from appliance.node.status.leader_problems import slow_disk_problem, slow_leader_problem
+from appliance.node.status.leader_problems import slow_disk_problem
 from appliance.replication.membership.leadership_transfer import LeadershipTransfer
+from tests.simulation.backlogs import build_backlog, problem, slow_journals, write_for
+from tests.simulation.led_stages import append_large, election_count, led_stage, stall_stores
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS
 from tests.simulation.script import Stage, leader_of, process_of
-from tests.simulation.test_weakened import append_large, election_count, led_stage, stall_stores
-
-
-def slow_journals(machines: list[Machine], milliseconds: int = 1_500) -> None:
-    for machine in machines:
-        machine.speed.journal_extra_ns = milliseconds * MILLISECOND_NS
-
-
-def write_for(s: Stage, seconds: int, every_ms: int = 500) -> None:
-    for _ in range(seconds * 1_000 // every_ms):
-        s.put(s.world.leader() or s.nodes[0])
-        s.wait(every_ms)
-
-
-def build_backlog(s: Stage, machines: list[Machine], entries: int = 300) -> None:
-    """Give the machines a log that they have stored, and need a tenth of a second for each entry to apply."""
-    for machine in machines:
-        process_of(machine).set_apply_time(100 * MILLISECOND_NS)
-    s.propose(leader_of(s.world), entries)
-    s.wait(700)
 
 
 def transfer(s: Stage) -> Machine:
@@ -41,10 +23,6 @@ def transfer(s: Stage) -> Machine:
             break
     s.wait(400)
     return leader_of(s.world)
-
-
-def problem(s: Stage) -> str:
-    return slow_leader_problem(process_of(leader_of(s.world)).core)
 
 
 # journals ------------------------------------------------------------------------------------------------

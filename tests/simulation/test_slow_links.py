@@ -14,7 +14,7 @@ from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import Stage, process_of, stage
-from tests.simulation.test_installs import KEEPS_NO_LOG
+from tests.simulation.short_logs import KEEPS_NO_LOG
 
 BITS_PER_SECOND = 200_000
 LARGE_BYTES = 120_000

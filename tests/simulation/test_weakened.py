@@ -2,8 +2,6 @@
 
 import random
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
 
@@ -13,16 +11,15 @@ from appliance.consensus.slow_link import SlowLink
 from appliance.model import MemberId
 from appliance.node.status.waiting_writes import waiting_problem
 from appliance.replication.membership.leadership_transfer import LeadershipTransfer
-from appliance.replication.upkeep.backpressure import Backpressure
 from appliance.replication.writes import follower_proposals
 from appliance.replication.writes.write_path import WritePath
-from appliance.state import StateOptions
 from appliance.state.settings.operations import set_broker
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.simulation.failure import CheckFailed
+from tests.simulation.led_stages import append_large, election_count, led_stage, stall_stores
 from tests.simulation.node import Machine
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS
-from tests.simulation.script import Stage, calm_world, finish, leader_of, process_of, stage, stop_clients
+from tests.simulation.script import calm_world, finish, leader_of, process_of, stop_clients
 from tests.simulation.weakened import Weakness, run_weakened
 from tests.simulation.world import Mode
 
@@ -115,24 +112,6 @@ def test_the_checks_notice_a_missing_rule(
     monkeypatch.setattr(owner, method, lambda *_: 0)
     with pytest.raises(CheckFailed, match=check):
         elections_while_weakened(weakness, who)
-
-
-@contextmanager
-def led_stage(state: StateOptions | None = None, size: int = 3) -> Iterator[Stage]:
-    """Yield a stage with running election timers, on which the first node leads."""
-    with stage(size, state=state) as s:
-        s.elect(s.nodes[0])
-        s.wait(500)
-        s.start_election_timers()
-        yield s
-
-
-def append_large(s: Stage, size: int) -> None:
-    s.append(s.nodes[0], b"\1" + bytes(size))
-
-
-def election_count(s: Stage) -> int:
-    return len(s.world.raft.leaders) - 1
 
 
 # links ---------------------------------------------------------------------------------------------------
@@ -235,17 +214,6 @@ def test_a_node_gives_way_only_a_few_times_in_an_hour() -> None:
 
 
 # stores --------------------------------------------------------------------------------------------------
-
-
-def stall_stores(s: Stage, machines: list[Machine], seconds: int) -> None:
-    """Let a checkpoint hang on each machine, whose memory is full while it runs."""
-    full = [process_of(one).core.disk.backpressure for one in machines]
-    s.propose(leader_of(s.world), 1)
-    s.wait(300)
-    s.patch.setattr(Backpressure, "holds_writes", property(lambda one: one in full and one._writer.is_busy))
-    for machine in machines:
-        machine.speed.store_stalled_until_ns = s.world.schedule.now_ns + seconds * SECOND_NS
-        s.checkpoint(machine)
 
 
 @pytest.mark.parametrize(("seconds", "count"), [(3, 0), (5, 1)])

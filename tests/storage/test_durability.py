@@ -17,9 +17,9 @@ import pytest
 
 from appliance.storage.ring_file import open_journal
 from tests.storage.interrupted_copy import COMMITS, PREPARING_COUNT
+from tests.storage.journal_files import content
 from tests.storage.memory import MemoryDisk, MemoryJournal
 from tests.storage.synced_files import build_library
-from tests.storage.test_journal_copy import content
 
 ROOT = Path(__file__).resolve().parents[2]
 SYNC = re.compile(r"(?<!def )\b(fsync|fdatasync|sync_directory)\(")

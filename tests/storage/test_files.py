@@ -25,9 +25,9 @@ from appliance.storage.ring_file import RingFile
 from appliance.storage.ring_pages import blank_page
 from appliance.storage.store import StoreBatch
 from appliance.storage.wear import WRITTEN, WriteCount
+from tests.storage.damaged_pages import make_unreadable
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.storage.open_files import open_files
-from tests.storage.test_start_check import make_unreadable
 
 KIB = 1_024
 MEMBER = Member(1, "pi", 1, "pi:1")

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import random
-import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import MIB
 from appliance.model import Entry, HardState, MemberId
 from appliance.storage import lmdb_journal, lmdb_journal_copy, lmdb_maps
 from appliance.storage.batch import Append, BeginLap, Reset, SetHardState, TrimTo, TruncateFrom
-from appliance.storage.journal import Journal
 from appliance.storage.lmdb_journal import LmdbJournal
+from tests.storage.journal_files import content, spoil_in_place
 from tests.storage.memory import MemoryDisk, MemoryJournal
 from tests.storage.open_files import open_files
 
@@ -30,13 +28,6 @@ def entry(index: int, term: int = 1) -> Entry:
 
 
 FILL = [Append(tuple(map(entry, range(2, LAST + 1))))]
-
-
-def spoil_in_place(file: Path, mark: bytes) -> None:
-    with file.open("r+b") as opened:
-        for found in re.finditer(re.escape(mark), opened.read()):
-            opened.seek(found.start())
-            opened.write(bytes(len(mark)))
 
 
 @pytest.fixture
@@ -51,12 +42,6 @@ def journal(file: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LmdbJournal
     with closing(LmdbJournal.create(file.parent, map_bytes=16 * MIB)) as journal:
         journal.commit(FILL)
         yield journal
-
-
-def content(journal: Journal) -> object:
-    found = replace(journal.recover(), size_bytes=0)
-    entries = journal.read(found.anchor.index + 1, count_max=1_000, bytes_max=16 * MIB)
-    return found, entries
 
 
 def finish(journal: LmdbJournal) -> None:

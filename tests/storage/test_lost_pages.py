@@ -11,7 +11,7 @@ from appliance.model import Position
 from appliance.storage import recent_commits
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import StoreBatch, full_key
-from tests.storage.test_start_check import RECENT, check, content_of, overwrite
+from tests.storage.damaged_pages import RECENT, check, content_of, overwrite
 from tests.tiers import sampled
 
 SECTOR_BYTES = 512

@@ -20,7 +20,7 @@ from appliance.storage.directory import DataDirectory, discard
 from appliance.storage.identity import stored_name
 from appliance.storage.remains.at_rest import at_rest
 from appliance.storage.replacement import pending_replacement
-from tests.node.recovery.test_backup_file import a_backup, a_node, a_state
+from tests.node.recovery.backups import a_backup, a_node, a_state
 
 ASIDE = "discarded.1"
 

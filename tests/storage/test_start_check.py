@@ -24,9 +24,9 @@ from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.lmdb_tree import TreeWalk
 from appliance.storage.records import encode_record
 from appliance.storage.store import StoreBatch, full_key
+from tests.storage.damaged_pages import FULL, RECENT, USUAL, check, content_of, make_unreadable, overwrite
 from tests.tiers import sampled
 
-USUAL, RECENT, FULL = CheckDepth
 FATAL = {"full": DiskFull("no space"), "io-error": StorageFailed("bad sector")}
 
 
@@ -55,37 +55,6 @@ def file(tmp_path, large):
     with closing(LmdbStore.create(tmp_path)) as store:
         grow(store, range(2, 40))
     return tmp_path / "store.1/data.mdb"
-
-
-def check(file, depth):
-    progress = FileCheck(depth)
-    check_data_file(file.parent, progress, is_store=True)
-    return progress
-
-
-def content_of(folder):
-    with closing(LmdbStore.open(folder)) as store, store.snapshot() as reader:
-        records = list(reader.records())
-        assert all(reader.get(table, key) == value for table, key, value in records)
-        return reader.position, records
-
-
-def overwrite(file, offset, content):
-    with file.open("r+b") as opened:
-        os.pwrite(opened.fileno(), content, offset)
-
-
-def make_unreadable(monkeypatch, bad_offset):
-    pread = os.pread
-
-    def read(descriptor, size_bytes, offset):
-        if offset == bad_offset:
-            raise OSError(errno.EIO, "bad sector")
-        return pread(
-            descriptor, min(size_bytes, bad_offset - offset) if offset < bad_offset else size_bytes, offset
-        )
-
-    monkeypatch.setattr(os, "pread", read)
 
 
 def commit_at_random(folder, rng):

@@ -16,7 +16,7 @@ from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import Wording
 from appliance.state.alarms.urls import check_url
 from raftberry.internal.v1 import command_pb2
-from tests.alarms.notify.test_http_post import make_certificate
+from tests.alarms.notify.certificates import make_certificate
 
 HOST = "receiver.example"
 

@@ -11,15 +11,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.alarms.notify.connections import NotSent, Withheld
 from appliance.alarms.notify.http_post import HttpPost
 from appliance.alarms.notify.requests import Body
 from appliance.host.http.client import CONTENT_BYTES_MAX
-from appliance.model import ClusterId, MemberId
-from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
 from appliance.state.alarms.urls import parse_url
+from tests.alarms.notify.certificates import make_certificate
 
 pytestmark = pytest.mark.slow
 
@@ -203,19 +201,6 @@ def test_an_unknown_host_and_a_closed_port_are_reported() -> None:
     http = HttpPost(ssl.create_default_context(), lambda *_: [])
     with pytest.raises(NotSent, match="has no address here"):
         http.send(parse_url("http://phone.example/"), BODY, is_loopback_allowed=True, may_send=lambda: True)
-
-
-def make_certificate(folder: Path, host: str) -> tuple[Path, Path]:
-    """Write a CA, and a certificate of a host with its key."""
-    authority_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
-    authority = build_authority(authority_key, ClusterId(1), serial=1)
-    certificate = build_node(
-        authority, authority_key, key.public_key(),
-        cluster_id=ClusterId(1), member_id=MemberId(1), name="phone", hosts=[host], end=NEVER, serial=2,
-    )  # fmt: skip
-    (folder / "ca.pem").write_bytes(pem_of(authority))
-    (folder / "phone.pem").write_bytes(pem_of(certificate) + pem_of_key(key))
-    return folder / "ca.pem", folder / "phone.pem"
 
 
 def test_certificates_are_checked(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from appliance.rpc.methods import (
 from appliance.state.operations import set_series
 from raftberry.v1 import device_pb2
 from tests.api.harness import Api
-from tests.tsdb.index.test_search import write_lines
+from tests.tsdb.index.lines import write_lines
 
 
 async def described(api: Api, **fields: Any) -> list[device_pb2.Description]:

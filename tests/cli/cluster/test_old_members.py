@@ -5,20 +5,15 @@ from __future__ import annotations
 import pytest
 
 from appliance.cli.cluster.old_members import sort_members, superseding_notes
-from appliance.model import Member
 from appliance.peers.founding import FounderResponse
 from appliance.storage.identity import Identity
+from tests.cli.cluster.superseded import members
 
 STOPS = "the restored node will stop it: b will stand by permanently"
 GOES_ON = "b, c will continue as a second cluster"
 REST_STOPS = "what still runs of that cluster: b will stand by"
 SILENT = "not found running"
 MAY_GO_ON = "unless it has run for a minute"
-
-
-def members(letters: str) -> tuple[Member, ...]:
-    """Return a member for each letter. Capitals vote."""
-    return tuple(Member(ord(letter.lower()), letter.lower(), 1, "", letter.isupper()) for letter in letters)
 
 
 @pytest.mark.parametrize(

@@ -18,9 +18,9 @@ from appliance.host import service
 from appliance.security.keyring import Keyring
 from appliance.storage.identity import IDENTITY_FILE, decode_identity, stored_identity
 from raftberry.v1 import cluster_pb2
-from tests.cli.cluster.test_old_members import members
-from tests.node.recovery.test_backup_file import a_backup, a_state
-from tests.node.recovery.test_force_new_cluster import OLD, make_founder
+from tests.cli.cluster.superseded import members
+from tests.node.recovery.backups import a_backup, a_state
+from tests.node.recovery.founders import OLD, make_founder
 
 pytestmark = pytest.mark.slow
 

@@ -24,8 +24,8 @@ from appliance.storage.identity import stored_identity
 from raftberry.v1.cluster_pb2 import GetStatusResponse
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
-from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
-from tests.node.recovery.test_force_new_cluster import LAST, make_founder
+from tests.node.recovery.backups import a_backup, an_alarmed_state
+from tests.node.recovery.founders import LAST, make_founder
 
 pytestmark = pytest.mark.slow
 

@@ -21,7 +21,7 @@ from appliance.storage.files import disk_full
 from appliance.storage.lmdb_store import LmdbInstaller
 from appliance.storage.replacement import BUILDING
 from appliance.storage.store import StoreBatch
-from tests.node.recovery.test_backup_file import a_backup, a_state
+from tests.node.recovery.backups import a_backup, a_state
 
 pytestmark = pytest.mark.slow
 

@@ -17,8 +17,8 @@ from appliance.replication.core import NodeCore
 from appliance.replication.membership.states import member_state
 from appliance.replication.status import NodeStatus, with_problems
 from raftberry.v1 import cluster_pb2
-from tests.replication.membership.test_catch_up_progress import change_leader
-from tests.replication.snapshots.test_resuming import Return, returning
+from tests.replication.membership.catching_up import change_leader
+from tests.replication.snapshots.returns import Return, returning
 
 pytestmark = pytest.mark.slow
 

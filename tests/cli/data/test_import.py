@@ -15,7 +15,7 @@ from appliance.tools.importer.table import blocks
 from appliance.tools.importer.writing import BATCH_READINGS, BATCH_SERIES
 from tests.cli.conftest import AtTerminal, Raftberry
 from tests.cli.served_node import ServedNode
-from tests.tools.importer.test_home_assistant import Recorder
+from tests.tools.importer.recorder import Recorder
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ import pytest
 from appliance.cli.mqtt.password_file import FILE_BYTES_MAX, read_password_file
 from appliance.errors import InvalidArgument
 from appliance.node.access.passwords import parse_hash
-from tests.node.access.test_passwords import MOSQUITTO_HASHES
+from tests.node.access.mosquitto_hashes import MOSQUITTO_HASHES
 
 HASH = MOSQUITTO_HASHES["pbkdf2"]
 

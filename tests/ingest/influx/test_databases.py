@@ -10,22 +10,12 @@ from appliance.errors import Quarantined
 from appliance.ingest import series_lookup
 from appliance.names.origins import FieldType, Origin
 from appliance.names.sites import FROM_HEADER, Site
-from appliance.names.twins import twin_of
 from appliance.node.span_deletes import delete_span
 from appliance.state.settings.writers import WriterTable
 from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.encoding.chunks import Span
+from tests.ingest.influx.databases import NORTH, SOUTH, forward, read, write
 from tests.ingest.line_port import THEN, LinePort
-
-
-async def write(port, database, values, status=204):
-    body = "\n".join(f"m,host=s w={value} {THEN + time}" for time, value in values.items())
-    assert (await port.write(body, f"/write?db={database}")).status_code == status
-
-
-async def read(port, database):
-    found = await port.node.readings(twin_of("s", f"db:{database}"), "m.w")
-    return {time - THEN: value for time, value in (found or await port.node.readings("s", "m.w")).items()}
 
 
 async def store_without_writer(port, values):
@@ -129,13 +119,6 @@ async def test_each_database_reads_back_what_it_wrote(port, seed):
 
 OLD_RELEASE = {"user-agent": "raftberry/0.8.0"}
 BY_HAND = {FROM_HEADER: Site("1").header()}
-NORTH, SOUTH = ({FROM_HEADER: Site("1", name=name).header()} for name in ("north", "south"))
-
-
-async def forward(port, headers, values):
-    body = "\n".join(f"m,host=s w={value} {THEN + time}" for time, value in values.items())
-    path = "/write" if headers else "/write?db=raftberry"
-    assert (await port.write(body, path, **headers)).status_code == 204
 
 
 @pytest.mark.parametrize("unnamed", [OLD_RELEASE, BY_HAND])

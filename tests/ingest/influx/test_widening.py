@@ -5,9 +5,9 @@ from __future__ import annotations
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE
 from appliance.names.sites import INTEGERS_HEADER
 from appliance.state.retention.policies import drop_readings
-from tests.ingest.influx.test_databases import NORTH, SOUTH, forward, read, write
+from tests.ingest.influx.databases import NORTH, SOUTH, forward, read, write
 from tests.ingest.line_port import THEN
-from tests.tsdb.series.test_widening import sent
+from tests.tsdb.series.sites import sent
 
 INTEGERS = {INTEGERS_HEADER: "1"}
 

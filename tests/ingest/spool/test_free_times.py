@@ -12,7 +12,7 @@ from appliance.tsdb.query.scan import Scan
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile
-from tests.ingest.spool.test_spool import SERIES, file_of, merge, merging
+from tests.ingest.spool.spool_files import SERIES, file_of, merge, merging
 from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, memory_node, until
 
 T = NOW_NS - 100 * SECOND_NS

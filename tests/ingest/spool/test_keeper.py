@@ -9,7 +9,7 @@ from appliance.ingest.left_out import LeftOut
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.spool import WRITE_DELAY_NS
 from appliance.storage import spool_file
-from tests.ingest.spool.test_spool import file_of, record
+from tests.ingest.spool.spool_files import file_of, record
 from tests.memory_node import SettableClock, memory_node
 from tests.virtual_loop import in_virtual_time, timed
 

@@ -13,7 +13,7 @@ from appliance.tsdb.query.scan import Scan
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches, ServingNode
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import Process
-from tests.ingest.spool.test_spool import SERIES, file_of, record
+from tests.ingest.spool.spool_files import SERIES, file_of, record
 from tests.replication.harness import cluster
 from tests.state.fakes import write
 

@@ -23,7 +23,7 @@ from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile
-from tests.ingest.spool.test_spool import GOLDEN, SERIES, file_of, merge, record
+from tests.ingest.spool.spool_files import GOLDEN, SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, MemoryNode, memory_node, until
 
 

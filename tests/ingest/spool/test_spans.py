@@ -13,7 +13,7 @@ from appliance.replication.clocks.guess import ArrivalTime
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile, Process, memory_spool
-from tests.ingest.spool.test_spool import HOUR_NS, SERIES, file_of, merging, record
+from tests.ingest.spool.spool_files import HOUR_NS, SERIES, file_of, merging, record
 from tests.memory_node import NOW_NS, memory_node, until
 from tests.state.broker import changes
 from tests.virtual_loop import in_virtual_time

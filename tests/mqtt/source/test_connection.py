@@ -17,7 +17,7 @@ from appliance.limits import BROKER_PACKET_BYTES_MAX
 from appliance.mqtt.message import Publication
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.util.mqtt_address import BrokerAddress
-from tests.alarms.notify.test_http_post import make_certificate
+from tests.alarms.notify.certificates import make_certificate
 from tests.mqtt.mosquitto import Mosquitto
 
 pytestmark = pytest.mark.slow

@@ -17,9 +17,9 @@ from appliance.node.recovery.restoring import restore
 from appliance.state.layouts import FEATURES_KEY, encode_features
 from appliance.storage.overlay import Overlay
 from tests.archives import unpack
-from tests.node.recovery.test_backup_file import GOLDEN, a_backup, a_header, a_node, a_state
+from tests.node.recovery.backups import GOLDEN, a_backup, a_header, a_node, a_state
 from tests.state.fakes import Cluster
-from tests.state.test_texts import write_texts
+from tests.state.texts import write_texts
 from tests.traced_memory import traced_memory
 
 DATA = GOLDEN.parent

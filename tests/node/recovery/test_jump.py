@@ -15,8 +15,8 @@ from appliance.node.recovery.restoring import restore
 from appliance.node.recovery.stored_backup import state_with_log
 from appliance.storage.directory import DataDirectory
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
-from tests.node.recovery.test_backup_file import a_backup, a_header, a_node, a_state
-from tests.node.recovery.test_force_new_cluster import (
+from tests.node.recovery.backups import a_backup, a_header, a_node, a_state
+from tests.node.recovery.founders import (
     LAST,
     NEW,
     PowerCut,

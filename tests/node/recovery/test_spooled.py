@@ -23,10 +23,10 @@ from raftberry.internal.v1.backup_pb2 import BackupHeader
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import reading_pb2
 from tests.api.harness import serving
-from tests.ingest.spool.test_spool import file_of, record
+from tests.ingest.spool.spool_files import file_of, record
 from tests.memory_node import NOW_NS, memory_node
-from tests.node.recovery.test_backup_file import a_header, a_node, a_state
-from tests.node.recovery.test_force_new_cluster import make_founder
+from tests.node.recovery.backups import a_header, a_node, a_state
+from tests.node.recovery.founders import make_founder
 from tests.state.broker import changes as c
 from tests.state.fakes import FakeReader
 

@@ -14,7 +14,7 @@ from appliance.state import StateMachine
 from appliance.storage.overlay import Overlay
 from appliance.storage.store import StoreBatch
 from raftberry.internal.v1 import backup_pb2
-from tests.node.recovery.test_force_new_cluster import LAST, make_founder, open_directory
+from tests.node.recovery.founders import LAST, make_founder, open_directory
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world
 from tests.storage.memory import MemoryDisk, MemoryJournal, MemoryStore

@@ -28,6 +28,7 @@ from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.storage.memory import MemoryDisk, MemoryStore
 
+STORE = "store.1/data.mdb"
 START_NS = 1_800_000_000 * SECOND_NS
 OPTIONS = StateOptions(segments=SegmentSizes(segments_per_compaction=3))
 MEMBERS = (Member(MemberId(1), "pi", 1, "127.0.0.1:7441"),)

@@ -34,14 +34,13 @@ from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.compaction.oldest_readings import Drop
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
 from raftberry.internal.v1.forwarding_pb2 import PositionChange
-from tests.node.salvage.house import START_NS, House, Readings, salvage, store_state, unexplained
+from tests.node.salvage.house import START_NS, STORE, House, Readings, salvage, store_state, unexplained
 from tests.state.fakes import columns
 from tests.storage.memory import MemoryDisk, MemoryStore
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
-STORE = "store.1/data.mdb"
 JOURNAL = "journal/data.mdb"
 RING = "journal/ring"
 ROUND_READINGS = 2_240

@@ -7,8 +7,8 @@ from pathlib import Path
 from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.format.texts import decode_texts
 from raftberry.internal.v1.command_pb2 import DeleteReadings, Operation
-from tests.node.salvage.house import House, salvage
-from tests.state.test_texts import write_texts
+from tests.node.salvage.house import STORE, House, salvage
+from tests.state.texts import write_texts
 
 
 def test_a_store_that_is_written_anew_lacks_the_deleted_texts(tmp_path: Path) -> None:
@@ -25,7 +25,7 @@ def test_a_store_that_is_written_anew_lacks_the_deleted_texts(tmp_path: Path) ->
     with house.directory.store.snapshot() as reader:
         _, name = next(reader.scan("series"))
     house.directory.close()
-    file = house.path / "store.1/data.mdb"
+    file = house.path / STORE
     file.write_bytes(file.read_bytes().replace(name, bytes(len(name))))
     salvaged = salvage(house.path)
     assert salvaged.losses.has_dropped_records

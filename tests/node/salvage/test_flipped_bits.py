@@ -17,10 +17,8 @@ from appliance.storage.recent_commits import is_manifest
 from appliance.storage.remains.lmdb_pages import LmdbPages
 from appliance.storage.store import TABLE_BYTES
 from appliance.tsdb.compaction.series_rewrite import PLACEHOLDER_SENSOR
-from tests.node.salvage.house import House, salvage, unexplained
+from tests.node.salvage.house import STORE, House, salvage, unexplained
 from tests.tiers import sampled
-
-STORE = "store.1/data.mdb"
 
 
 class FlippedStore:

@@ -20,12 +20,11 @@ from raftberry.v1.forward_marks_pb2 import (
     ListMarksRequest,
 )
 from raftberry.v1.forward_report_pb2 import ForwardConfirmation
-from tests.node.salvage.house import START_NS, House, salvage
+from tests.node.salvage.house import START_NS, STORE, House, salvage
 
 pytestmark = pytest.mark.slow
 
 POSITION = ForwardPosition(name="big")
-STORE = "store.1/data.mdb"
 
 
 def listing(state):

@@ -8,9 +8,8 @@ import pytest
 
 from appliance.limits import PAGE_BYTES
 from appliance.storage.remains.journal import JournalRemains
-from tests.node.salvage.house import START_NS, House, salvage
-from tests.node.salvage.test_forwarding_marks import STORE
-from tests.tsdb.series.test_widening import sent
+from tests.node.salvage.house import START_NS, STORE, House, salvage
+from tests.tsdb.series.sites import sent
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from raftberry.internal.v1 import peer_pb2
 from tests.alarms.clusters import SECOND_MS, isolate, submit
 from tests.memory_node import memory_cluster
 from tests.replication.harness import Cluster, cluster, put
-from tests.replication.snapshots.test_resuming import CHUNK_BYTES, returning
+from tests.replication.snapshots.returns import CHUNK_BYTES, returning
 
 pytestmark = pytest.mark.slow
 

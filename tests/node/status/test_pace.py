@@ -7,7 +7,7 @@ import pytest
 from appliance.node.status.pace import PAST_POINTS, Pace
 from appliance.times.nanoseconds import SECOND_NS
 from tests.replication.harness import cluster
-from tests.replication.retention.test_keeper import submit, write
+from tests.replication.retention.writing import submit, write
 
 
 class Work:

@@ -19,7 +19,7 @@ from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from raftberry.internal.v1.command_pb2 import Operation
 from tests.alarms.clusters import PHONE
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, memory_node
-from tests.node.reads.test_silence_of_senders import replay
+from tests.node.reads.replaying import replay
 from tests.virtual_loop import in_virtual_time
 
 pytestmark = pytest.mark.slow

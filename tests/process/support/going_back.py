@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tests.host.test_host import make_root
+from tests.host.roots import make_root
 from tests.process.support import stored_content_19
 from tests.process.support.client import values_of
 from tests.process.support.membership import restored

@@ -14,12 +14,11 @@ from appliance.replication.clocks.problems import (
 from appliance.state.alarms.operations import set_alarm_target
 from appliance.times.nanoseconds import SECOND_NS
 from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, notifications, submit
+from tests.replication.clocks.wall_clocks import DAY_S, YEAR_S, set_clocks
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster, put
 
 pytestmark = pytest.mark.slow
 
-DAY_S = 86_400
-YEAR_S = 365 * DAY_S
 NEVER_SET_S = -1_800_000_000
 
 
@@ -28,13 +27,6 @@ def home() -> Iterator[Cluster]:
     with cluster(consensus=RARE_HEARTBEATS) as made:
         made.elect(MINUTE_MS)
         yield made
-
-
-def set_clocks(made: Cluster, *errors_s: int, synchronized: tuple[int, ...] = ()) -> None:
-    for number, error_s in enumerate(errors_s, start=1):
-        clock = made.clocks[MemberId(number)]
-        clock.error_ns = error_s * SECOND_NS
-        clock.is_synchronized = number in synchronized
 
 
 def cut_power(made: Cluster, *errors_s: int, synchronized: tuple[int, ...] = ()) -> None:

@@ -24,7 +24,7 @@ from tests.alarms.clusters import MINUTE_MS, SECOND_MS, submit
 from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import memory_node, until
 from tests.mqtt.recording import serving
-from tests.replication.clocks.test_cluster_clock import DAY_S, YEAR_S, set_clocks
+from tests.replication.clocks.wall_clocks import DAY_S, YEAR_S, set_clocks
 from tests.replication.harness import RARE_HEARTBEATS, cluster
 from tests.tiers import sampled
 

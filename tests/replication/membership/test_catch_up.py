@@ -7,18 +7,14 @@ import pytest
 from appliance.consensus import log
 from appliance.consensus.overtaking import is_overtaking
 from appliance.node.status.catch_up_problems import catch_up_problems
-from appliance.replication.core import NodeCore
 from appliance.replication.options import NodeOptions
 from appliance.state.alarms.operations import set_alarm_target
 from tests.alarms.clusters import MINUTE_MS, PHONE, SECOND_MS, isolate, notifications_of_the_leader, submit
 from tests.replication.harness import RARE_HEARTBEATS, cluster, put
-from tests.replication.snapshots.test_resuming import CHUNK_BYTES, Return, returning
+from tests.replication.membership.catching_up import said
+from tests.replication.snapshots.returns import CHUNK_BYTES, Return, returning
 
 pytestmark = pytest.mark.slow
-
-
-def said(core: NodeCore) -> str:
-    return "\n".join(problem.text for problem in catch_up_problems(core))
 
 
 def test_a_voter_is_back_only_after_its_snapshot_whose_progress_is_shown() -> None:

@@ -12,8 +12,8 @@ from appliance.replication.snapshots import receiver
 from appliance.replication.snapshots.sender import TransferProgress
 from tests.alarms.clusters import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.replication.harness import cluster, put
-from tests.replication.membership.test_catch_up import said
-from tests.replication.snapshots.test_resuming import Return, returning
+from tests.replication.membership.catching_up import change_leader, said
+from tests.replication.snapshots.returns import returning
 from tests.storage.memory import MemoryInstaller
 
 pytestmark = pytest.mark.slow
@@ -48,16 +48,6 @@ def test_whole_snapshots_that_the_log_outruns_are_no_progress_until_the_log_foll
     assert not progress.status(0, "").progressing
     progress.add(0, 401, 0, None)
     assert progress.status(0, "").progressing
-
-
-def change_leader(back: Return) -> None:
-    old = back.made.leader
-    (successor,) = (one for one in back.made.followers if one is not back.machine)
-    isolate(back.made, old)
-    back.made.run_for(25 * SECOND_MS)
-    back.connect()
-    assert back.made.leader is successor
-    back.leader = successor.core
 
 
 @pytest.mark.parametrize(("step_bytes", "verdicts"), [(0, [True, True, False, False]), (5_000, [True] * 4)])

@@ -6,24 +6,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from appliance.model import MemberId, Role
-from appliance.replication.core import NodeCore
+from appliance.model import Role
 from appliance.replication.scheduler import NEVER
-from appliance.state.membership import DemoteMember, RemoveMember
+from appliance.state.membership import RemoveMember
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.alarms.clusters import SECOND_MS, submit
 from tests.replication.harness import Cluster, cluster, put
+from tests.replication.membership.replicas import NAS, PI, core_of, make_replica
 from tests.storage.memory import MemoryDisk
 
-PI, NAS = MemberId(1), MemberId(2)
 Reason = peer_pb2.Refusal.Reason
-
-
-def make_replica(made: Cluster) -> None:
-    made.elect()
-    made.leader.core.change_members(DemoteMember(NAS), 1 << 62, lambda _: None)
-    made.run_for(5 * SECOND_MS)
-    assert core_of(made, NAS).state.configuration.copies == (NAS,)
 
 
 @pytest.fixture
@@ -31,10 +23,6 @@ def home() -> Iterator[Cluster]:
     with cluster(size=2) as made:
         make_replica(made)
         yield made
-
-
-def core_of(made: Cluster, member: MemberId) -> NodeCore:
-    return made.machines[member].core
 
 
 def boot(made: Cluster, *, image: MemoryDisk | None = None) -> None:

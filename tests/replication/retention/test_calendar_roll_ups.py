@@ -17,7 +17,7 @@ from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.replication.harness import Cluster, Machine, cluster
-from tests.replication.retention.test_keeper import (
+from tests.replication.retention.writing import (
     HOUR_NS,
     OPTIONS,
     run_until_clocks_are_known,

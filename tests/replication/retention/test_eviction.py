@@ -10,7 +10,7 @@ from appliance.replication.options import NodeOptions
 from appliance.replication.retention import eviction
 from appliance.replication.space.retention_work import RetentionWork
 from tests.replication.harness import FakeClock, ManualWorkers
-from tests.replication.space.test_disk_space import space_of
+from tests.replication.space.small_disks import space_of
 
 SECOND = 10**9
 DROPS = SimpleNamespace(drops=["drop"], before=86_400 * SECOND)

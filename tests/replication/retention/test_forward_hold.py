@@ -19,8 +19,8 @@ from appliance.tsdb.compaction.oldest_readings import Drop
 from raftberry.v1.forward_marks_pb2 import AddMarksRequest, ConfirmMarksRequest, ForwardPosition
 from raftberry.v1.forward_report_pb2 import ForwardConfirmation
 from tests.replication.harness import Cluster, cluster
-from tests.replication.retention.test_keeper import submit, times_of, write
-from tests.replication.retention.test_space_forecast import OPTIONS, keep, shares, store
+from tests.replication.retention.filling import OPTIONS, keep, shares, store
+from tests.replication.retention.writing import submit, times_of, write
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX
 from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import Cluster, cluster
-from tests.replication.retention.test_keeper import HOUR_NS, OPTIONS, submit, times_of, values_of, write
+from tests.replication.retention.writing import HOUR_NS, OPTIONS, submit, times_of, values_of, write
 from tests.state.fakes import delete_without_roll_ups
 
 MINUTE_NS = 60 * SECOND_NS

@@ -17,9 +17,6 @@ from appliance.limits import MIB
 from appliance.model import ValueType
 from appliance.names.policies import Policy, RollUp
 from appliance.names.roll_ups import ROLL_UP_DELAY_NS, statistic_of
-from appliance.node.status.origin_problems import OriginProblems
-from appliance.node.status.report import own_problems
-from appliance.node.status.series_problems import SeriesProblems
 from appliance.replication.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.replication.retention import eviction, keeper, roll_up_refusals, roll_ups
 from appliance.replication.scheduler import NEVER
@@ -38,18 +35,25 @@ from appliance.state.retention.policies import Retention, delete_policy, set_pol
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb import head
 from appliance.tsdb.format.texts import decode_texts
-from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
 from tests.replication.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
+from tests.replication.retention.writing import (
+    HOUR_NS,
+    OPTIONS,
+    alarms_of,
+    run_until_clocks_are_known,
+    submit,
+    times_of,
+    values_of,
+    write,
+)
 from tests.state.fakes import delete_without_roll_ups
-from tests.state.test_texts import write_texts
-from tests.tsdb.series.test_widening import sent
+from tests.state.texts import write_texts
+from tests.tsdb.series.sites import sent
 
 pytestmark = pytest.mark.slow
 
-HOUR_NS = 3_600 * SECOND_NS
-OPTIONS = NodeOptions(retention_interval_ns=SECOND_NS)
 QUOTA = NodeOptions(
     store_bytes_max=MIB,
     when_full=DROP_OLDEST,
@@ -57,38 +61,6 @@ QUOTA = NodeOptions(
     watch_keep_bytes=0,
     journal_bytes_max=100_000,
 )
-
-
-def write(
-    times: list[int], values: list[float], sensor: str = "greenhouse", metric: str = "t"
-) -> command_pb2.Operation:
-    columns = encode_columns(
-        sensor, metric, np.array(times, np.int64), np.array(values), value_type=ValueType.FLOAT
-    )
-    return write_readings([columns])
-
-
-def submit(made: Cluster, machine: Machine, *operations: command_pb2.Operation) -> None:
-    for operation in operations:
-        done: list[object] = []
-        machine.core.submit(operation, made.clock.now_ns + 10**10, done.append)
-        made.run_for(30)
-        assert done
-
-
-def times_of(machine: Machine, metric: str, sensor: str = "greenhouse") -> list[int]:
-    prepared = machine.core.state.prepare_query(QuerySpec(sensor, metric), machine.core.store.snapshot())
-    return [time for chunk in prepared.run() for time in chunk.times.tolist()]
-
-
-def values_of(machine: Machine, metric: str) -> dict[int, float]:
-    spec = QuerySpec("greenhouse", metric)
-    prepared = machine.core.state.prepare_query(spec, machine.core.store.snapshot())
-    return {
-        time: value
-        for chunk in prepared.run()
-        for time, value in zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
-    }
 
 
 def hours_rolled_up(made: Cluster, leader: Machine, count: int, *, since: int) -> list[int]:
@@ -106,10 +78,6 @@ def limit_series(machine: Machine, series_max: int) -> None:
     table.limit = SeriesLimit(series_max)
     table.limit._plain_allowance = 0
     table.limit.add(table.rows)
-
-
-def run_until_clocks_are_known(made: Cluster) -> None:
-    made.run_for(11_000)
 
 
 def test_the_roll_ups_of_a_widened_series_stay_and_go_on() -> None:
@@ -374,18 +342,6 @@ def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[in
         assert len(hashes) == 1
 
 
-class _Serving:
-    started_ns = 0
-    origin_problems = OriginProblems()
-    series_problems = SeriesProblems()
-
-    def __init__(self, machine: Machine) -> None:
-        self.alarm_jobs = machine.alarm_jobs
-
-    def has_quorum(self) -> bool:
-        return True
-
-
 def test_a_full_store_drops_the_oldest_readings_of_all_series_before_writes_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -572,10 +528,6 @@ def minutes(made: Cluster, count: int) -> list[int]:
     """Write one reading per minute until some minutes ago, and return their times."""
     now = made.clock.wall_ns()
     return [now - MINUTE_NS * (count + 5 - place) for place in range(count)]
-
-
-def alarms_of(machine: Machine, word: str) -> list[str]:
-    return [one.text for one in own_problems(machine.core, _Serving(machine)) if word in one.text]  # type: ignore[arg-type]
 
 
 def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> None:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
 
@@ -14,36 +12,16 @@ from appliance.names.policies import Policy, RollUp
 from appliance.replication.retention.lag import retention_now_ns
 from appliance.state.layouts import RETENTION_KEY
 from appliance.state.retention.clock import confirm_time
-from appliance.state.retention.policies import set_policy
 from appliance.storage.store import StoreBatch
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
-from tests.replication.harness import Cluster, cluster, put
-from tests.replication.retention.test_keeper import HOUR_NS, alarms_of, submit, times_of, write
+from tests.replication.harness import Cluster, put
+from tests.replication.retention.houses import count, house, run, set_clocks
+from tests.replication.retention.writing import HOUR_NS, alarms_of, submit, times_of, write
 
 pytestmark = pytest.mark.slow
 
 YEAR_NS = 365 * DAY_NS
-KEEP = Policy("*", "*", 10 * DAY_NS)
 HELD = "retention is held"
-
-
-@contextmanager
-def house(
-    size: int = 1, *, level: int = features.LEVEL, policy: Policy = KEEP, is_synchronized: bool = True
-) -> Iterator[Cluster]:
-    """Run a cluster with one reading for each of the last five days."""
-    with cluster(size, levels=dict.fromkeys(range(1, size + 1), level)) as made:
-        set_clocks(made, 0, is_synchronized=is_synchronized)
-        leader = made.elect()
-        submit(made, leader, write([made.clock.wall_ns() - age * DAY_NS for age in range(5)], [1.0] * 5))
-        submit(made, leader, set_policy(policy))
-        yield made
-
-
-def set_clocks(made: Cluster, error_ns: int, *, is_synchronized: bool) -> None:
-    for clock in made.clocks.values():
-        clock.error_ns = error_ns
-        clock.is_synchronized = is_synchronized
 
 
 def restart(made: Cluster, *, off_ns: int = 0, level: int = features.LEVEL) -> None:
@@ -53,21 +31,10 @@ def restart(made: Cluster, *, off_ns: int = 0, level: int = features.LEVEL) -> N
     made.elect()
 
 
-def run(made: Cluster, duration_ns: int = HOUR_NS // 4) -> None:
-    """Let the nodes run without a write, at least until retention has looked at the series."""
-    made.run_for(1_100)
-    made.clock.now_ns += duration_ns
-    made.elect(3_000)
-
-
 def checkpoint(made: Cluster) -> None:
     for machine in made.machines.values():
         machine.core.checkpoint(lambda _: None)
     made.settle()
-
-
-def count(made: Cluster) -> int:
-    return len(times_of(made.leader, "t"))
 
 
 def lag_hours(made: Cluster) -> int:

@@ -6,33 +6,32 @@ import re
 from collections.abc import Iterator
 from unittest.mock import Mock
 
-import numpy as np
 import pytest
 from msgspec.structs import replace
 
 from appliance.limits import MIB
-from appliance.names.policies import Policy, RollUp
 from appliance.node.status.report import report
-from appliance.replication.options import DROP_OLDEST, NodeOptions
+from appliance.replication.options import DROP_OLDEST
 from appliance.replication.space import log_sizes
-from appliance.replication.space.share import store_bytes_max
 from appliance.state.alarms.operations import set_alarm_target
-from appliance.state.retention.policies import set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
-from appliance.util.units import parse_keep
 from tests.alarms.clusters import PHONE, notifications, report_own_problems
 from tests.replication.harness import Cluster, cluster
-from tests.replication.membership.test_divergence import make_replica
-from tests.replication.retention.test_keeper import submit, times_of, values_of, write
-from tests.replication.space.test_disk_space import give_disk
+from tests.replication.membership.replicas import make_replica
+from tests.replication.retention.filling import (
+    HOURLY,
+    OPTIONS,
+    PERCENT_READINGS,
+    keep,
+    shares,
+    store,
+    three,
+    warning,
+)
+from tests.replication.retention.writing import submit, times_of, values_of
+from tests.replication.space.small_disks import give_disk
 
 pytestmark = pytest.mark.slow
-
-OPTIONS = NodeOptions(store_bytes_max=MIB, watch_keep_bytes=0, disk_free_bytes_min=MIB)
-PERCENT_READINGS = 1_200
-"""The readings that take about 1% of the store's space."""
-
-HOURLY = (RollUp(HOUR_NS, 0),)
 
 
 @pytest.fixture
@@ -41,26 +40,6 @@ def made(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
     with cluster(size=getattr(request, "param", 1), options=OPTIONS) as made:
         made.elect()
         yield made
-
-
-three = pytest.mark.parametrize("made", [3], indirect=True)
-
-
-def store(made: Cluster, percent: float, span_ns: int, *, age_ns: int = 0, metric: str = "t") -> None:
-    count = int(percent * PERCENT_READINGS)
-    times = made.clock.wall_ns() - age_ns - span_ns + span_ns // count * np.arange(count)
-    values = np.random.default_rng(count).normal(size=count)
-    submit(made, made.leader, write(times.tolist(), values.tolist(), metric=metric))
-    made.catch_up()
-    for machine in made.machines.values():
-        machine.core.checkpoint(lambda _: None)
-    made.settle()
-
-
-def warning(made: Cluster) -> str:
-    made.run_for(50)
-    problem = made.leader.core.retention.space_forecast.problem
-    return problem.text if problem else ""
 
 
 def live(made: Cluster, hours: int, percent_a_day: float) -> list[str]:
@@ -75,18 +54,9 @@ def live(made: Cluster, hours: int, percent_a_day: float) -> list[str]:
     return found
 
 
-def shares(made: Cluster) -> list[float]:
-    spaces = [machine.core.housekeeping.space for machine in made.machines.values()]
-    return [space.measured.store_bytes / store_bytes_max(space) for space in spaces]
-
-
 def days_left(made: Cluster) -> float | None:
     seconds = report(made.leader.core, Mock(started_ns=0), 0).room_lasts_seconds
     return None if seconds is None else seconds * SECOND_NS / DAY_NS
-
-
-def keep(made: Cluster, period: str, roll_ups: tuple[RollUp, ...] = (), metric: str = "t") -> None:
-    submit(made, made.leader, set_policy(Policy("greenhouse", metric, parse_keep(period), roll_ups)))
 
 
 def follow_advice(made: Cluster) -> None:

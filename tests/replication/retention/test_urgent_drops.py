@@ -20,8 +20,7 @@ from appliance.state.operations import delete_series, set_series
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.replication.harness import Cluster, cluster
-from tests.replication.retention.test_keeper import submit, times_of, values_of, write
-from tests.replication.retention.test_space_forecast import (
+from tests.replication.retention.filling import (
     HOURLY,
     OPTIONS,
     PERCENT_READINGS,
@@ -31,6 +30,7 @@ from tests.replication.retention.test_space_forecast import (
     three,
     warning,
 )
+from tests.replication.retention.writing import submit, times_of, values_of, write
 
 pytestmark = pytest.mark.slow
 

@@ -21,7 +21,7 @@ from appliance.state.retention.policies import delete_policy, set_policy
 from appliance.state.retention.policy_forecast import PolicyForecast
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 from tests.replication.harness import Cluster, cluster
-from tests.replication.retention.test_keeper import submit, write
+from tests.replication.retention.writing import submit, write
 from tests.state.alarms.batches import Reading, write_batch
 from tests.state.corrections.changes import convert
 

@@ -14,7 +14,7 @@ from appliance.replication.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.replication.space import log_sizes
 from appliance.storage.store import StorePages
 from tests.replication.harness import Cluster, Machine, cluster
-from tests.replication.space.test_disk_space import observed, space_of, write_turn
+from tests.replication.space.small_disks import observed, space_of, write_turn
 
 OPTIONS = NodeOptions(watch_keep_bytes=0, checkpoint_bytes_min=20_000, journal_bytes_max=200_000)
 

@@ -11,7 +11,7 @@ from appliance.replication.space.quota import quota_of_disk
 from appliance.replication.space.texts import quota_problem, refusal_text
 from appliance.storage.store import StorePages
 from tests.replication.harness import cluster
-from tests.replication.space.test_disk_space import changed, observed, space_of
+from tests.replication.space.small_disks import changed, observed, space_of
 
 DEFAULT = NodeOptions(store_bytes_max=30 * GIB, is_quota_of_disk=True, disk_quota_bytes=30 * GIB)
 

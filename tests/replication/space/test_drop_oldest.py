@@ -26,8 +26,8 @@ from appliance.tsdb.compaction.reclaim import GARBAGE_PART
 from raftberry.internal.v1 import peer_pb2
 from tests.alarms.clusters import PHONE, notifications, report_own_problems
 from tests.replication.harness import Cluster, Machine, cluster
-from tests.replication.retention.test_keeper import _Serving, submit, times_of
-from tests.replication.space.test_disk_space import (
+from tests.replication.retention.writing import Serving, submit, times_of
+from tests.replication.space.small_disks import (
     DISK_BYTES,
     RARE_CHECKPOINTS,
     SMALL,
@@ -546,5 +546,5 @@ def test_the_quota_of_a_member_without_a_vote_drops_nothing_and_is_no_problem(ho
     house.write(5)
     assert house.dropped_turns() == 0
     assert "quota_reached" not in {
-        one.code for one in own_problems(core, _Serving(house.made.followers[0])) if one.text
+        one.code for one in own_problems(core, Serving(house.made.followers[0])) if one.text
     }  # type: ignore[arg-type]

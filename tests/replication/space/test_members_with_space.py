@@ -13,7 +13,7 @@ from appliance.replication.writes.outcome import Outcome
 from appliance.state.operations import delete_series
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.replication.harness import Cluster, FakeClock, Machine, cluster
-from tests.replication.retention.test_keeper import submit, write
+from tests.replication.retention.writing import submit, write
 
 pytestmark = pytest.mark.slow
 

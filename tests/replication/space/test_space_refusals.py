@@ -14,8 +14,8 @@ from appliance.state.operations import delete_series
 from appliance.state.retention.policies import drop_readings
 from appliance.tsdb.compaction.oldest_readings import Drop
 from tests.replication.harness import Machine, cluster
-from tests.replication.retention.test_keeper import submit, write
-from tests.replication.space.test_disk_space import DISK_BYTES, SMALL, fill_disk, give_disk
+from tests.replication.retention.writing import submit, write
+from tests.replication.space.small_disks import DISK_BYTES, SMALL, fill_disk, give_disk
 
 REFUSING = replace(SMALL, when_full=REFUSE)
 

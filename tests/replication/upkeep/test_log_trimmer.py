@@ -17,11 +17,10 @@ from appliance.replication.upkeep.watch_history import history_record
 from appliance.storage.store import StorePages
 from tests.alarms.clusters import MINUTE_MS, SECOND_MS, isolate, submit
 from tests.replication.harness import put
-from tests.replication.membership.test_catch_up import said
-from tests.replication.snapshots.test_resuming import OPTIONS, Return, returning
-from tests.replication.space.test_disk_space import observed, space_of
-
-AUTOMATIC = replace(OPTIONS, is_journal_automatic=True)
+from tests.replication.membership.catching_up import said
+from tests.replication.snapshots.returns import OPTIONS, returning
+from tests.replication.space.small_disks import observed, space_of
+from tests.replication.upkeep.absences import AUTOMATIC, miss_again
 
 
 @pytest.mark.parametrize(
@@ -43,14 +42,6 @@ def test_the_default_limit_grows_with_the_store_as_far_as_there_is_room(free, st
     space = space_of(options, store * MIB)
     space = observed(space, free * MIB, StorePages(store * MIB, store * MIB, 0))
     assert space.log.bytes_for_absent == space.log.bytes_max == kept * MIB
-
-
-def miss_again(back: Return, count: int) -> None:
-    """Let the member get the store of 100 kB, and then miss so many writes of 2 kB."""
-    back.finish()
-    back.machine.core.events.counts["installed"] = 0
-    isolate(back.made, back.machine)
-    back.write(count)
 
 
 @pytest.mark.slow

@@ -20,9 +20,9 @@ from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.ring_file import open_journal
 from tests.alarms.clusters import MINUTE_MS, SECOND_MS
 from tests.replication import harness
-from tests.replication.snapshots.test_resuming import OPTIONS, Return, returning
-from tests.replication.upkeep.test_log_trimmer import AUTOMATIC, miss_again
-from tests.storage.test_journal_copy import spoil_in_place
+from tests.replication.snapshots.returns import OPTIONS, Return, returning
+from tests.replication.upkeep.absences import AUTOMATIC, miss_again
+from tests.storage.journal_files import spoil_in_place
 
 pytestmark = pytest.mark.slow
 

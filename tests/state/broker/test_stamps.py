@@ -8,9 +8,9 @@ from appliance.model import Verdict
 from appliance.state.broker import stamps
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.mqtt.broker.commits.test_committer import Rig
+from tests.mqtt.broker.commits.rig import Rig
 from tests.state.broker import changes as c
-from tests.state.broker.test_table import apply_next, contents
+from tests.state.broker.applying import apply_next, contents
 from tests.state.fakes import Cluster
 
 GOLDEN = {

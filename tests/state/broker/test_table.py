@@ -13,41 +13,17 @@ from msgspec.structs import replace
 from appliance.errors import ConditionFailed, CorruptData, WrittenByNewer
 from appliance.model import Verdict
 from appliance.replication.space.needs import frees_space, needs_space
-from appliance.state import OperationResult, StateOptions, effects
+from appliance.state import StateOptions, effects
 from appliance.state.broker.bounds import DELIVERY_BYTES, BrokerBounds
 from appliance.state.broker.records import survives_restore
 from appliance.state.broker.table import BrokerTable
 from appliance.state.operations import delete_series
-from appliance.tsdb.encoding.batch import Batch, name_id
-from appliance.tsdb.encoding.batch_codec import encode_batch
+from appliance.tsdb.encoding.batch import name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND
-from appliance.tsdb.encoding.series_keys import key_of
-from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.state.broker import changes as c
+from tests.state.broker.applying import KEY, apply_next, contents, operation
 from tests.state.fakes import Cluster, write
-
-KEY = key_of("s", "m")
-
-
-def operation(
-    sequence: int, *changes: BrokerChange, epoch: int = 1, writer: int = 5, series_id: int = 0
-) -> command_pb2.Operation:
-    """Return an operation. With a series id, it has one reading whose time is the sequence."""
-    change = command_pb2.ChangeBroker(epoch=epoch, sequence=sequence, writer=writer, changes=changes)
-    if series_id:
-        bits = np.array([1.5]).view(np.int64)
-        names = [KEY] if series_id < 0 else []
-        encode_batch(Batch(np.array([series_id]), np.array([sequence]), bits, names), change.readings)
-    return command_pb2.Operation(change_broker=change)
-
-
-def apply_next(node: Cluster, *changes: BrokerChange) -> OperationResult:
-    return node.apply(operation(node.state.broker.sequence + 1, *changes)).results[0]
-
-
-def contents(node: Cluster) -> list[BrokerChange]:
-    return c.contents_of(node.state.broker)
 
 
 def checkpoint_writes(node: Cluster) -> tuple[list[int], list[int]]:

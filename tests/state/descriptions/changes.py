@@ -1,4 +1,4 @@
-"""Shorthands for the operations on descriptions."""
+"""Shorthands for the operations on descriptions, and for reading what they store."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from appliance.state.descriptions.discovery import Described, topic_message
 from appliance.state.descriptions.layer import EMPTY, Layer, message_of
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetDiscovery, SetOwnerFields
+from tests.state.fakes import Cluster
 
 
 def own(
@@ -45,3 +46,7 @@ def one_of_each() -> list[Operation]:
         own_device("d", Layer(room="R")),
         discover("t", {("s", "m"): Layer(device="d", words=("a", "b"), rank=0)}),
     ]
+
+
+def stored(node: Cluster) -> dict[bytes, bytes]:
+    return dict(node.store.reader().scan("descriptions"))

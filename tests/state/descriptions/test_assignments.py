@@ -8,7 +8,7 @@ from appliance import features, limits
 from appliance.state.descriptions.assignments import Assignment, assignment_bytes
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1.command_pb2 import Operation
-from tests.state.descriptions.test_table import stored
+from tests.state.descriptions.changes import stored
 from tests.state.fakes import Cluster, write
 
 ASSIGNMENT = Assignment("d", "i")

@@ -9,7 +9,7 @@ from appliance.state.descriptions.feeds import feed_bytes
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SeriesFeed, SetFeeds
-from tests.state.descriptions.test_table import stored
+from tests.state.descriptions.changes import stored
 from tests.state.fakes import Cluster, write
 
 

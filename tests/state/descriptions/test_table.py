@@ -14,9 +14,9 @@ from appliance.state.descriptions.layer import EMPTY, Kind, Layer, with_words
 from appliance.state.operations import delete_listed_series, delete_series, set_series
 from appliance.tsdb.encoding.series_keys import key_of
 from raftberry.internal.v1.command_pb2 import DropBefore, DropReadings, Operation
-from tests.state.descriptions.changes import discover, one_of_each, own, own_device
+from tests.state.descriptions.changes import discover, one_of_each, own, own_device, stored
 from tests.state.fakes import Cluster, delete_without_roll_ups, write
-from tests.tsdb.index.test_search import Store, tag
+from tests.tsdb.index.stores import Store, tag
 
 SERIES = ("s", "m")
 
@@ -27,10 +27,6 @@ GOLDEN = {
         b"\x01\x0a\x01t\x12\x13\x0a\x01s\x12\x01m\x1a\x0b\x0a\x01d\x42\x01a\x42\x01b\x48\x00"
     ),
 }
-
-
-def stored(node: Cluster) -> dict[bytes, bytes]:
-    return dict(node.store.reader().scan("descriptions"))
 
 
 def unit_of(node: Cluster) -> str:

@@ -19,7 +19,7 @@ from tests.state.fakes import NOW, columns
 from tests.state.random_operations import span_delete
 from tests.state.releases.subjects import DAY, HIGH, HOUR, LOW, NUMBERS, TEN, access, alarm_operations
 from tests.state.releases.subjects_19 import CALLERS, forwarding, move_steps, retention_round, written_by
-from tests.tsdb.series.test_widening import sent
+from tests.tsdb.series.sites import sent
 
 EMERGENCY_URL = f"https://p.invalid/1/messages.json?token={'t' * 30}&user={'u' * 30}&priority=2"
 

@@ -3,7 +3,7 @@
 import pytest
 
 from appliance import features
-from appliance.model import IMPORT_PRODUCER_PREFIX, ValueType
+from appliance.model import IMPORT_PRODUCER_PREFIX
 from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series
@@ -12,26 +12,8 @@ from appliance.times.nanoseconds import DAY_NS, HOUR_NS, TIME_MAX
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.series.stats import NOTHING_DROPPED
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import Cluster, columns, write
-
-WINDOW = {"mean": 2.0, "min": 1.0, "max": 3.0}
-
-
-def roll_up(node, sensor):
-    node.commit(set_policy(Policy("*", "*", DAY_NS, (RollUp(HOUR_NS, 0),))))
-    node.commit(write([10, 20], [1.0, 3.0], sensor, "t"))
-    index = node.commit(mark_roll_ups([(sensor, "t")])).index
-    made = [columns([0], [value], sensor, f"t@1h.{name}") for name, value in WINDOW.items()]
-    made.append(columns([0], [2], sensor, "t@1h.count", value_type=ValueType.INTEGER))
-    rolled = command_pb2.RollUpReadings(
-        sensor=sensor,
-        metric="t",
-        width_nano=HOUR_NS,
-        mark_index=index,
-        rolled_to_unix_nano=HOUR_NS,
-        columns=made,
-    )
-    node.commit(command_pb2.Operation(roll_up=rolled))
+from tests.state.fakes import Cluster, write
+from tests.state.retention.rolling import WINDOW, roll_up
 
 
 def maxima(node):

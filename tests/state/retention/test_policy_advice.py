@@ -15,7 +15,7 @@ from appliance.times.calendar_windows import parse_step
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.times.time_slice import finish
 from tests.replication.harness import cluster
-from tests.replication.retention.test_keeper import submit, write
+from tests.replication.retention.writing import submit, write
 from tests.state.alarms.batches import Reading, write_batch
 
 YEAR_NS = 365 * DAY_NS

@@ -8,7 +8,7 @@ from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.state.retention.roll_up_holes import HOLES_MAX
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from tests.state.fakes import Cluster, write
-from tests.state.retention.test_emptied import roll_up
+from tests.state.retention.rolling import roll_up
 
 
 def without_roll_up(level=features.V0_9):

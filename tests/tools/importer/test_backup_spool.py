@@ -11,7 +11,7 @@ from appliance.tools.importer.backup import read_backup
 from appliance.tools.importer.collected import Collected
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import reading_pb2
-from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
+from tests.ingest.spool.spool_files import SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, memory_node
 
 VALUES = {"float": 1.5, "integer": -(1 << 62) - 1, "huge": 1 << 63, "text": b"open"}

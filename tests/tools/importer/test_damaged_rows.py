@@ -8,7 +8,7 @@ import pytest
 
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
-from tests.tools.importer.table.test_files import ONE, ROW, TEN, read, read_with_report
+from tests.tools.importer.table.reading import ONE, ROW, TEN, read, read_with_report
 
 
 @pytest.mark.parametrize(

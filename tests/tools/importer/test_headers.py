@@ -9,7 +9,7 @@ import pytest
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import reader
 from appliance.tools.importer.table.zones import parse_zone
-from tests.tools.importer.table.test_files import ONE, ROW, TEN, read, read_with_report
+from tests.tools.importer.table.reading import ONE, ROW, TEN, read, read_with_report
 
 LATER = "2026-01-06 10:00,22\n"
 

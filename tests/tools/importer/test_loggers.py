@@ -18,7 +18,7 @@ from appliance.tools.importer.table.time_plan import TimePlan
 from appliance.tools.importer.table.zones import parse_zone
 from appliance.tools.importer.units_of_measure import split_unit
 from benchmarks.harness.cpu_stopwatch import CpuStopwatch
-from tests.tools.importer.table.test_files import NOW, ONE, ROW, TEN, read, read_with_report
+from tests.tools.importer.table.reading import NOW, ONE, ROW, TEN, read, read_with_report
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
 from appliance.tools.importer.table.zones import parse_zone
-from tests.tools.importer.table.test_files import TEN, read, read_with_report
+from tests.tools.importer.table.reading import TEN, read, read_with_report
 
 ROME = parse_zone("Europe/Rome")
 

@@ -13,7 +13,7 @@ from appliance.tools.importer.time_format import (
     format_remedies,
     in_usual_form,
 )
-from tests.tools.importer.table.test_files import ONE, read
+from tests.tools.importer.table.reading import ONE, read
 
 
 def suggested(cell):

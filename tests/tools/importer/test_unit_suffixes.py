@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from appliance.tools.importer.refusal import FileRefused
-from tests.tools.importer.table.test_files import read
-from tests.tools.importer.test_column_units import units
+from tests.tools.importer.table.reading import read
+from tests.tools.importer.units import units
 
 
 def table(header, *rows):

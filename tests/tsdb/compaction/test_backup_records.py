@@ -30,7 +30,7 @@ from appliance.tsdb.format.tombstones import Tombstone, implied_reason
 from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1 import backup_pb2, command_pb2
 from tests.state.fakes import Cluster, seeds, small_blocks, write
-from tests.state.test_texts import delete_span, purge, read, stored_texts, write_texts
+from tests.state.texts import delete_span, purge, read, stored_texts, write_texts
 
 
 def from_backup(node: Cluster) -> Cluster:

@@ -13,7 +13,7 @@ from appliance.state.retention.policies import drop_readings, set_policy
 from appliance.tsdb.compaction import oldest_readings
 from appliance.tsdb.compaction.oldest_readings import Drop, Oldest, SeriesBytes, choose_oldest
 from tests.state.fakes import Cluster, small_blocks, write
-from tests.state.test_texts import write_texts
+from tests.state.texts import write_texts
 
 SECOND = 10**9
 NOW = 1_800_000_000 * SECOND

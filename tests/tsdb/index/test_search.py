@@ -5,8 +5,7 @@ from __future__ import annotations
 import copy
 import hashlib
 import random
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from itertools import product
 
 import pytest
@@ -24,44 +23,16 @@ from appliance.tsdb.index.sources import TagKeepsChanging
 from appliance.tsdb.selector import AllOf, AnyOf, Condition, Pattern, Selector, TagCondition
 from appliance.tsdb.series import table
 from tests.names.references import tags_of
-from tests.state.fakes import Cluster, seeds, write
-from tests.tsdb.index.lines import names_of, origins_in, write_lines
+from tests.state.fakes import seeds, write
+from tests.tsdb.index.lines import names_of, origins_in
+from tests.tsdb.index.stores import Store, tag
 
 HALL = "°C,domain=sensor,entity_id=hall"
 FLOAT = frozenset([FieldType.FLOAT])
 
 
-class Store(Cluster):
-    def __init__(self, *lines: str, has_origins: bool = True) -> None:
-        super().__init__()
-        if lines:
-            self.write(*lines, has_origins=has_origins)
-
-    def write(self, *lines: str, has_origins: bool = True) -> None:
-        assert self.apply(write_lines(self.state, *lines, has_origins=has_origins)).results[0].error is None
-
-    def search(self, is_visible: Callable[[str, str], bool] | None = None) -> Search:
-        while not self.state.tag_index.catch_up():
-            pass
-        return Search(
-            self.state.tag_index.view(), is_visible, partial(match_of, budget=Budget()), lambda: None
-        )
-
-    def find(self, *arguments: object, **options: object) -> list[str]:
-        """Return the names of the series that a selector finds."""
-        found = self.search().plan(Selector(*arguments, **options)).sources()
-        return [f"{source.sensor}/{source.metric}" for source in found]
-
-    def tags(self, measurement: str) -> list[dict[str, str]]:
-        return [source.tags for source in self.search().plan(Selector(measurement)).sources()]
-
-
 def fields(*names: str) -> frozenset[str]:
     return frozenset(names)
-
-
-def tag(key: str, value: str, operator: str = "=") -> TagCondition:
-    return TagCondition(key, operator, Pattern(value) if "~" in operator else value)
 
 
 def test_a_series_has_the_written_tags_and_implies_the_others() -> None:

@@ -10,7 +10,7 @@ from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query import engine, many
 from appliance.tsdb.query.spec import QUERY_CHUNK_TEXTS, Aggregation, QueryChunk, QuerySpec
 from tests.state.fakes import Cluster, seeds, write
-from tests.state.test_texts import write_texts
+from tests.state.texts import write_texts
 from tests.tsdb.query.random_store import SERIES_COUNT, RandomStore, sensor_of
 
 PLAIN = tuple(one for one in Aggregation if one and one not in engine._READING_OUTSIDE)

@@ -15,7 +15,7 @@ from appliance.names.policies import Policy, RollUp
 from appliance.state import StateOptions
 from appliance.state.retention.policies import drop_readings, mark_roll_ups, set_policy
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
-from appliance.tsdb.encoding.batch import KIND_BITS, Batch, name_id, ref_id
+from appliance.tsdb.encoding.batch import Batch, name_id, ref_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.query.reader import check_record
@@ -24,24 +24,9 @@ from appliance.tsdb.query.summaries import reading
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import NOW, Cluster, columns, seeds
 from tests.tsdb.query.summaries.stores import SMALL, are_summaries_right
+from tests.tsdb.series.sites import SITE, sent
 
-SITE = "site:farm"
 BEGIN = NOW - DAY_NS
-
-
-def sent(
-    node: Cluster, readings: dict[int, float], metric: str = "m", *, writer: str = SITE, sensor: str = "s"
-):
-    """Return a write as a node builds it for a site: by ref if it can, with the kind of the values."""
-    values = np.array(list(readings.values()))
-    kind = FLOAT_KIND if values.dtype == np.float64 else INTEGER_KIND
-    key = key_of(sensor, metric)
-    ref = node.state.series_id(key) >> KIND_BITS
-    series_id, names = (ref_id(ref, kind), []) if ref else (name_id(0, kind), [key])
-    batch = Batch(np.full(len(values), series_id), np.array(list(readings)), values.view(np.int64), names)
-    operation = node.state.write_operation(batch)
-    operation.writer = writer
-    return operation
 
 
 def types(node: Cluster) -> dict[str, object]:

@@ -16,7 +16,7 @@ from appliance.state.settings.operations import set_broker
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.settings_pb2 import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
-from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
+from tests.ingest.spool.spool_files import SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
 from tests.simulation.mutation import mutate
 from tests.state.broker import changes as c

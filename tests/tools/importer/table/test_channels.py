@@ -7,7 +7,7 @@ import pytest
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
 from appliance.tools.importer.table.blocks import Block
-from tests.tools.importer.table.test_files import read, read_with_report
+from tests.tools.importer.table.reading import read, read_with_report
 
 A, B, C = "2026-01-13 10:00:00", "2026-01-14 10:00:05", "2026-01-15 10:00:09"
 

@@ -6,55 +6,17 @@ Each is read if there is only one way, else refused with the option that decides
 from __future__ import annotations
 
 import gzip
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import pytest
 
-from appliance.cli.data.importing.advice import Adviser
-from appliance.cli.data.importing.source import OpenFile
-from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, check_is_text
+from appliance.tools.importer.opening import LINE_CHARACTERS_MAX
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.summary import describe_file
 from appliance.tools.importer.table import blocks
-from appliance.tools.importer.table.options import ImportOptions
-from appliance.tools.importer.table.reader import TableReport, read_table
 from appliance.tools.importer.table.zones import parse_zone
-
-NOW: Final = 1_790_000_000 * 10**9
-Found = dict[tuple[str, str], list[tuple[str, float]]]
-
-
-def read(folder: Path, content: str | bytes, **options: Any) -> Found:
-    """Return the readings of each series of a file `logger.csv`."""
-    return read_with_report(folder, content, **options)[0]
-
-
-def read_with_report(folder: Path, content: str | bytes, **options: Any) -> tuple[Found, TableReport]:
-    path = folder / "logger.csv"
-    path.write_bytes(content if isinstance(content, bytes) else content.encode())
-    collected = Collected()
-    check_is_text(path)
-    given = ImportOptions(**options)
-    with Adviser(given, "", None, "").advising([OpenFile(path, path)], is_alone=True):
-        report = read_table(
-            path, collected, given, file_sensor="logger", now_unix_nano=NOW, on_progress=lambda _: None
-        )
-    collected.finish()
-    found: Found = {(one.sensor, one.metric): [] for one in collected.present()}
-    for part in collected.readings():
-        for number, time, value, bits in zip(part.series, part.times, part.numbers(), part.bits, strict=True):
-            series = collected.series[int(number)]
-            moment = datetime.fromtimestamp(int(time) // 10**9, UTC).strftime("%Y-%m-%d %H:%M:%S")
-            reading = moment, collected.texts.text(int(bits)) if series.is_text else float(value)
-            found[series.sensor, series.metric].append(reading)
-    return found, report
-
-
-TEN: Final = "2026-01-05 10:00:00"
-ONE: Final = [(TEN, 21.5)]
+from tests.tools.importer.table.reading import ONE, ROW, TEN, read, read_with_report
 
 
 @pytest.mark.parametrize(
@@ -134,9 +96,6 @@ def test_the_order_of_rows_resolves_a_repeated_hour(tmp_path: Path) -> None:
 def test_the_refusal_of_a_workbook_says_what_it_is(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match="xls workbook, or one with a password"):
         read(tmp_path, b"\xd0\xcf\x11\xe0" + bytes(100))
-
-
-ROW: Final = "2026-01-05 10:00,21.5\n"
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import influx_tables
-from tests.tools.importer.table.test_files import read
+from tests.tools.importer.table.reading import read
 
 T: Final = 1_767_607_200 * 10**9
 U: Final = T + 5 * 10**9

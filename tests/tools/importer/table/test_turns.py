@@ -9,7 +9,7 @@ import pytest
 
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks, mixing
-from tests.tools.importer.table.test_files import read
+from tests.tools.importer.table.reading import read
 
 DAY = 86_400
 LEVELS = {"Truhe": -18, "Küche": 21, "Bad": 21, "Flur": 21, "Hof": 21}

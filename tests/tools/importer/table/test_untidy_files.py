@@ -11,7 +11,7 @@ from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table
-from tests.tools.importer.table.test_files import NOW, ONE, ROW, TEN, read
+from tests.tools.importer.table.reading import NOW, ONE, ROW, TEN, read
 
 
 def test_a_space_may_stand_before_a_leading_zero(tmp_path: Path) -> None:

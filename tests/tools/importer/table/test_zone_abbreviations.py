@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from appliance.tools.importer.table.zones import UTC_ZONE, parse_zone
-from tests.tools.importer.table.test_files import read_with_report
+from tests.tools.importer.table.reading import read_with_report
 
 NOON = datetime(2024, 5, 23, 12)
 

@@ -6,7 +6,7 @@ import pytest
 
 from appliance.tools.importer.table import blocks
 from appliance.tools.importer.table.zones import parse_zone
-from tests.tools.importer.table.test_files import read_with_report
+from tests.tools.importer.table.reading import read_with_report
 
 WITH_WORD = "%Y-%m-%d %H:%M %Z"
 
