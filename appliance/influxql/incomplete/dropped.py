@@ -24,11 +24,6 @@ ROLLED_FUNCTIONS: Final = frozenset(
     name for name, function in FUNCTIONS.items() if isinstance(function, Aggregate) and function.statistics
 )
 """The aggregates that go on with roll-ups: those that the store's statistics can answer."""
-_FROM_DEVIATIONS: Final = frozenset(
-    name
-    for name, function in FUNCTIONS.items()
-    if isinstance(function, Aggregate) and "squares" in function.statistics
-)
 
 
 def calls_aggregate(statement: Select) -> bool:
@@ -97,7 +92,7 @@ def about_dropped(plan: Plan, scan: Scan, *, has_losses: bool) -> Iterator[str]:
 
 def _rolls_stddev(plan: Plan) -> bool:
     calls = (call for call in plan.all_calls() if uses_roll_ups(plan, call))
-    return any(call.name in _FROM_DEVIATIONS for call in calls) or any(map(_rolls_stddev, plan.subqueries))
+    return any(call.name == "stddev" for call in calls) or any(map(_rolls_stddev, plan.subqueries))
 
 
 def _about_readings(
