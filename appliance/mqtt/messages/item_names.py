@@ -159,17 +159,6 @@ def guessed_item(position: Leaf, members: Members, now_ns: int, *, wants_label: 
 class _Guess:
     """What the keys of an item say about it, where the owner has declared none."""
 
-    __slots__ = (
-        "_has_other_id",
-        "_members",
-        "_position",
-        "_quality",
-        "_time",
-        "_time_ns",
-        "_undated",
-        "content",
-    )
-
     def __init__(self, position: Leaf, members: Members, now_ns: int) -> None:
         self._position = position
         self._members = members
