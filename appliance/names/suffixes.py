@@ -46,11 +46,6 @@ def base_of(name: str) -> str:
     return name.rpartition("@")[0]
 
 
-def all_bases(name: str) -> list[str]:
-    """Return what precedes each `@` of a name."""
-    return [name[:index] for index, character in enumerate(name) if character == "@"]
-
-
 def without_suffixes(name: str) -> str:
     """Return what precedes the first `@` of a name or a glob, or all of it if it has none."""
     return name.partition("@")[0]

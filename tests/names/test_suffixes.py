@@ -11,21 +11,20 @@ from appliance.tsdb.encoding.series_keys import is_roll_up_key, key_of, may_be_r
 
 
 @pytest.mark.parametrize(
-    ("name", "base", "suffix", "all_bases"),
+    ("name", "base", "suffix", "first_part"),
     [
-        ("power@1h.max", "power", "1h.max", ["power"]),
-        ("a@b@1h.max", "a@b", "1h.max", ["a", "a@b"]),
-        ("@1h.max", "", "1h.max", [""]),
-        ("power@", "power", "", ["power"]),
+        ("power@1h.max", "power", "1h.max", "power"),
+        ("a@b@1h.max", "a@b", "1h.max", "a"),
+        ("@1h.max", "", "1h.max", ""),
+        ("power@", "power", "", "power"),
     ],
 )
-def test_the_suffix_follows_the_last_at_sign(name, base, suffix, all_bases):
+def test_the_suffix_follows_the_last_at_sign(name, base, suffix, first_part):
     assert suffixes.has_suffix(name)
     assert suffixes.split_suffix(name) == (base, suffix)
     assert suffixes.base_of(name) == base
     assert suffixes.with_suffix(base, suffix) == name
-    assert suffixes.all_bases(name) == all_bases
-    assert suffixes.without_suffixes(name) == all_bases[0]
+    assert suffixes.without_suffixes(name) == first_part
     assert suffixes.group_by_base_metric([("s", name)]) == {("s", base): [("s", name)]}
     assert list(suffixes.encoded_suffixes([name.encode()])) == [f"@{suffix}".encode()]
 

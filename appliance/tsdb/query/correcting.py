@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from appliance.names.globs import is_pattern, literal_prefix, matcher
-from appliance.names.suffixes import all_bases, base_of, split_suffix, with_suffix
+from appliance.names.suffixes import SEPARATOR, base_of, split_suffix, with_suffix
 from appliance.tsdb.corrections import NO_CORRECTIONS, Corrections
 from appliance.tsdb.encoding.kinds import DELETED, VALUE_TYPES
 from appliance.tsdb.encoding.series_keys import (
@@ -64,9 +64,9 @@ class Correcting:
             yield from {(sensor, metric), (sensor, base_of(metric))} & corrections.by_names.keys()
             return
         is_sensor, prefix = matcher(sensor or "*"), literal_prefix(metric)
-        bases = set(all_bases(prefix))
         for names in corrections.by_names:
-            if (names[1].startswith(prefix) or names[1] in bases) and is_sensor(names[0]):
+            may_match = names[1].startswith(prefix) or prefix.startswith(names[1] + SEPARATOR)
+            if may_match and is_sensor(names[0]):
                 yield names
 
     def sources_of(self, sensor: str, metric: str) -> set[Names] | None:
