@@ -30,7 +30,7 @@ def with_suffix(base: str, suffix: str) -> str:
     return f"{base}@{suffix}"
 
 
-def escaped(text: str) -> str:
+def escape_separator(text: str) -> str:
     """Return a user's text in a form that can stand in a suffix."""
     return text.replace("@", "%40")
 

@@ -18,7 +18,7 @@ from appliance import limits
 from appliance.names.buckets import DEFAULT_DATABASE, Bucket
 from appliance.names.from_tags import shortened
 from appliance.names.spelling import composed
-from appliance.names.suffixes import escaped, split_suffix, with_suffix, without_suffixes
+from appliance.names.suffixes import escape_separator, split_suffix, with_suffix, without_suffixes
 
 _DATABASE: Final = "db:"
 _SITE: Final = "site:"
@@ -52,7 +52,7 @@ def writer_of(bucket: Bucket, site: str | None = None) -> str:
         name = f"{_SITE}{site}"
     elif site:
         name = f"{_SITE}{site}/{named}"
-    return shortened(escaped(composed(name)), WRITER_BYTES_MAX)
+    return shortened(escape_separator(composed(name)), WRITER_BYTES_MAX)
 
 
 @lru_cache(maxsize=256)
@@ -70,7 +70,9 @@ def split_twin(sensor: str) -> tuple[str, str]:
 def device_twin(sensor: str, identifier: str) -> str:
     """Return the sensor of the twin that a second device on a topic gets."""
     # With a slash, each device would be a family of its own, and escape the limit on passing devices.
-    return twin_of(sensor, _DEVICE + shortened(escaped(identifier).replace("/", "%2F"), DEVICE_BYTES_MAX))
+    return twin_of(
+        sensor, _DEVICE + shortened(escape_separator(identifier).replace("/", "%2F"), DEVICE_BYTES_MAX)
+    )
 
 
 def without_device(sensor: str) -> str:
