@@ -51,7 +51,7 @@ class Rivals:
             missed = self._missed_addresses()
             for rival in (await self._ask(missed))[:1]:
                 # Only its leader notifies the alarm targets, so each of its members must know.
-                await self._ask({one.peer_address for one in rival.members[:MEMBERS_MAX]} - missed)
+                await self._ask({member.peer_address for member in rival.members[:MEMBERS_MAX]} - missed)
 
     def answer(self, request: peer_pb2.FoundRequest) -> peer_pb2.FoundResponse:
         """Answer Found for a running node. Only another running node names a cluster in its request."""
@@ -71,17 +71,17 @@ class Rivals:
     def _missed_addresses(self) -> set[str]:
         core = self._core
         peers = core.contacts.peers.values()
-        present = {core.me.name, *(one.name for one in peers if core.engine.is_connected(one.member_id))}
-        known = [*self._listed.items(), *((one.name, one.peer_address) for one in peers)]
+        present = {core.me.name, *(peer.name for peer in peers if core.engine.is_connected(peer.member_id))}
+        known = [*self._listed.items(), *((peer.name, peer.peer_address) for peer in peers)]
         return {address for name, address in known if name not in present}
 
     async def _ask(self, addresses: Iterable[str]) -> list[FounderResponse]:
         """Call the addresses at once. Note and return the running nodes of other clusters."""
         answers = await asyncio.gather(
-            *(ask_founder(one, self._desk.request(), self._credentials) for one in sorted(addresses))
+            *(ask_founder(address, self._desk.request(), self._credentials) for address in sorted(addresses))
         )
-        running = [one for one in answers if isinstance(one, FounderResponse) and one.is_serving]
-        rivals = [one for one in running if self._is_other(one.cluster_id)]
+        running = [answer for answer in answers if isinstance(answer, FounderResponse) and answer.is_serving]
+        rivals = [answer for answer in running if self._is_other(answer.cluster_id)]
         for rival in rivals:
             self._note(rival.name, rival.cluster_id)
         return rivals

@@ -86,10 +86,11 @@ def shows_use(state: StateMachine) -> bool:
 def _has_logged_use(directory: DataDirectory, first_index: int) -> bool:
     while entries := directory.journal.read(first_index, count_max=1_024, bytes_max=MIB):
         if any(
-            one.WhichOneof("kind") in _UNDOING_KINDS and not one.change_settings.HasField("set_last_backup")
+            operation.WhichOneof("kind") in _UNDOING_KINDS
+            and not operation.change_settings.HasField("set_last_backup")
             for entry, index, _ in entries
             if not entry.startswith(CONFIGURATION) and (command := command_of(index, entry))
-            for one in decode_command(index, command).operations
+            for operation in decode_command(index, command).operations
         ):
             return True
         first_index = entries[-1][1] + 1

@@ -72,9 +72,9 @@ class Comparison:
             # A token that may not read cannot compare anyway.
             with suppress(PermissionDenied):
                 for part in connection.collect(LIST_CORRECTIONS, correction_pb2.ListCorrectionsRequest()):
-                    for one in part.corrections:
-                        self._corrections[composed(one.sensor), composed(one.metric)].append(
-                            Correction.of(one)
+                    for correction in part.corrections:
+                        self._corrections[composed(correction.sensor), composed(correction.metric)].append(
+                            Correction.of(correction)
                         )
 
     def compare(
@@ -154,7 +154,11 @@ class Comparison:
         """Return the corrections of a series, and for a roll-up those of its source too."""
         sensor = composed(key[0])
         metrics = {key[1], rolled_from(key[1])[0]}
-        return [one for metric in metrics for one in self._corrections.get((sensor, composed(metric)), ())]
+        return [
+            correction
+            for metric in metrics
+            for correction in self._corrections.get((sensor, composed(metric)), ())
+        ]
 
     def _matches(
         self, key: Key, readings: Readings, step_ns: int, *, is_raw: bool
