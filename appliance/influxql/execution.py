@@ -236,7 +236,7 @@ class Execution:
         else:
             points = self._aggregated(call, function, span, self.groups)
             losses = Losses(self.windows, self._lost_to_aggregate(call, span))
-            # One resting sensor must not blank a panel with the newest values of many.
+            # One emptied series must not blank a panel with the newest values of many.
             is_newest = call.name == "last" and not (self._plan.row_condition or self._subqueries)
             points = losses.whole_results(points, call.name, may_be_empty=is_newest)
             batches = iter([self._in_windows(points, function, span, losses)] if len(points) else [])

@@ -30,11 +30,13 @@ def answers_a_hello(node: Node) -> bool:
         return b"cluster of one" not in lane.recv(4_096)
 
 
-@pytest.mark.parametrize("is_trial", [False, True])
-def test_the_peer_port_of_a_new_node_takes_nobody_except_in_a_trial(tmp_path: Path, is_trial: bool) -> None:
+@pytest.mark.parametrize("is_dev_cluster", [False, True])
+def test_the_peer_port_of_a_new_node_takes_nobody_except_in_a_dev_cluster(
+    tmp_path: Path, is_dev_cluster: bool
+) -> None:
     with Node("n1", tmp_path / "n1", secured=True) as node:
-        node.start(arguments=["--trust-loopback"] if is_trial else [])
+        node.start(arguments=["--trust-loopback"] if is_dev_cluster else [])
         node.wait_serving()
         assert code_of(node, "Found") is grpc.StatusCode.OK
-        assert (code_of(node, "FetchAuthority") is grpc.StatusCode.UNAVAILABLE) is not is_trial
-        assert answers_a_hello(node) is is_trial
+        assert (code_of(node, "FetchAuthority") is grpc.StatusCode.UNAVAILABLE) is not is_dev_cluster
+        assert answers_a_hello(node) is is_dev_cluster
