@@ -21,7 +21,7 @@ This reference of the command line (CLI) lists every command, as `raftberry COMM
 A *glob* is a pattern for names: `*` matches any text, `?` one character, and `[abc]` one of these. Put it in quotes, as
 in `'kitchen*'`. A *duration* is a number with a unit, such as `30s`, `10m`, `8h` or `90d`.
 
-A command that sets something keeps each stored option that you leave out. A repeatable option that you give replaces
+A command that sets something keeps each stored option that you omit. A repeatable option that you give replaces
 its list, except `--add-topic` and `--except`, which add to theirs. `--reset OPTION` undoes one option. With `--reset
 all`, only the given options hold. A command that cannot read the stored setting changes nothing. Rights are replaced
 whole: those of a token, the filters of an MQTT user, and `--anonymous`. So is a key by `kv put`.
