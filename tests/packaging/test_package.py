@@ -18,6 +18,7 @@ import pytest
 from appliance.cli.main import COMMANDS
 from appliance.config.load import SECTIONS, load
 from tests.mounts import mount_namespace
+from tests.packaging.prerm import prerm
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGING = ROOT / "packaging"
@@ -102,15 +103,6 @@ def test_a_wrong_configuration_is_not_tried_again_and_again() -> None:
 def test_the_changelog_of_the_package_has_the_version_of_the_project() -> None:
     first = (PACKAGING / "debian/changelog").read_text().splitlines()[0]
     assert first.startswith(f"raftberry ({PROJECT['version']}) ")
-
-
-def prerm(tmp_path: Path, *, version: str, format_since: str, arguments: tuple[str, ...]) -> tuple[int, str]:
-    """Run the prerm script, filled in as by script/build-deb. Return its status and output."""
-    text = (PACKAGING / "debian/raftberry.prerm").read_text()
-    script = tmp_path / "prerm"
-    script.write_text(text.replace("@FORMAT_SINCE@", format_since).replace("@VERSION@", version))
-    done = subprocess.run(["sh", script, *arguments], capture_output=True, text=True, check=False)
-    return done.returncode, done.stderr
 
 
 @pytest.mark.parametrize(

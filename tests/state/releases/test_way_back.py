@@ -20,7 +20,7 @@ from appliance import __version__, features
 from appliance.config.load import SECTIONS
 from appliance.storage.store import TABLES
 from raftberry.internal.v1.command_pb2 import Command
-from tests.packaging.test_package import prerm
+from tests.packaging.prerm import prerm
 from tests.state.releases.histories import subjects_of
 from tests.state.releases.record import check_lines
 from tests.state.releases.recordings import FOLDER, recorded
