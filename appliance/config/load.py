@@ -514,7 +514,7 @@ def _check_times(cluster: ClusterOptions) -> None:
         raise ConfigurationError(
             f"cluster.heartbeat: {cluster.heartbeat_ns // _MS} ms is more than half of "
             f"cluster.election_timeout_min ({cluster.election_timeout_min_ns // _MS} ms): "
-            "one late pulse would cause an election"
+            "one late heartbeat would cause an election"
         )
     if cluster.election_timeout_min_ns >= cluster.election_timeout_max_ns:
         raise ConfigurationError(

@@ -45,7 +45,7 @@ def blinded_alarm_warnings(blinded: Mapping[str, Sequence[str]]) -> Iterator[Cha
         series = f"{first} and {len(others)} more series" if others else first
         yield ChangeWarning(
             code=ALARM_BLINDED,
-            text=f"alarm {alarm} will no longer ring for {series}, because the roll-up that it watches ends; keep "
+            text=f"alarm {alarm} will no longer fire for {series}, because the roll-up that it watches ends; keep "
             "that roll-up in the policy, or change the alarm",
         )
 

@@ -67,7 +67,7 @@ async def test_the_next_leader_repeats_nothing_and_sends_the_all_clear(
         await first.transfer_leadership(second.name, deadline_ns=None)
         assert len(await notes(nodes)) == 1
         await second.store("freezer", "t", {NOW_NS: -18.0})
-        assert await notes([second]) == ["Alarm thaw can ring again: freezer T is back"]
+        assert await notes([second]) == ["Alarm thaw can fire again: freezer T is back"]
         assert len(await notes(nodes)) == 2
 
 
@@ -117,7 +117,7 @@ async def test_dead_series_are_not_read_again_and_a_reading_counts_at_once() -> 
         assert not read.called
         await node.store("7", "t", {NOW_NS: -18.0})
         await pass_minutes(node, 1)
-        assert (await notes([node]))[1:] == ["Alarm thaw can ring again: 7 T is back"]
+        assert (await notes([node]))[1:] == ["Alarm thaw can fire again: 7 T is back"]
 
 
 @in_virtual_time
@@ -143,7 +143,7 @@ async def test_a_silence_that_an_older_version_announced_ends_only_with_a_readin
         await node.commit(note_silences_notified([("thaw", "freezer", "t")], PHONE.name, is_silent=True))
         assert await notes([node]) == []
         await node.store("freezer", "t", {NOW_NS: -18.0})
-        assert await notes([node]) == ["Alarm thaw can ring again: freezer T is back"]
+        assert await notes([node]) == ["Alarm thaw can fire again: freezer T is back"]
 
 
 @pytest.mark.parametrize(("step_h", "is_read"), [(1, False), (24, True)])

@@ -41,7 +41,7 @@ function estimateRemark({ title: name, line_caveats }) {
 /** @param {ChartAnswer} answer */
 function edgeRemark({ title: name, edge_caveats }) {
   if (!edge_caveats?.length) return "";
-  return `The figures of ${name} are estimates: the span cuts a roll-up, whose readings may lie on either side.`;
+  return `The statistics of ${name} are estimates: the span cuts a roll-up, whose readings may lie on either side.`;
 }
 
 /** @param {ChartAnswer} answer */

@@ -132,7 +132,7 @@ export const STEPS = [
       if (leader) return `Nobody heard from ${gone || "a leader"} any more.`;
       return `Nobody hears from ${gone || "a leader"} any more. Writes wait.`;
     },
-    "Its pulses stop.",
+    "Its heartbeats stop.",
   ],
   [
     "Ask around first",

@@ -69,7 +69,7 @@ const KINDS = {
     true,
     (e) => `${e.node} has a majority and leads term ${e.term}.`,
     "Leader",
-    "More than half have voted for it. Any two majorities share a node, so no second leader can exist in this term. It tells everybody at once, with pulses, and appends an empty entry: when that is committed, so is everything before.",
+    "More than half have voted for it. Any two majorities share a node, so no second leader can exist in this term. It tells everybody at once, with heartbeats, and appends an empty entry: when that is committed, so is everything before.",
     `${PAPER}, sections 5.2, 5.3 and 8`,
   ],
   became_follower: [

@@ -23,7 +23,7 @@ const COLOURS = [
   ["var(--bad)", "no"],
   ["var(--n1)", "entries"],
   ["var(--n6)", "acknowledged: on disk there"],
-  ["var(--soft)", "pulse (drawn once a second, however often it is sent)"],
+  ["var(--soft)", "heartbeat (drawn once a second, however often it is sent)"],
 ];
 
 export default function RaftPage() {

@@ -47,7 +47,7 @@ function situation({ names, leader }, away) {
   const verdict = isStoring ? "All is well: " : "";
   if (rolesOf(live).voters.length === 1)
     return `${verdict}${leader} leads, as the only node that votes. With three, another would take over if it failed.`;
-  return `${verdict}${leader} leads, and its pulses (grey) tell the others that it lives. Pause or end its process, or type “raftberry transfer”, and watch them elect a new one.`;
+  return `${verdict}${leader} leads, and its heartbeats (grey) tell the others that it lives. Pause or end its process, or type “raftberry transfer”, and watch them elect a new one.`;
 }
 
 /** Return who voted, and how long there was no leader since the first sign of its loss. @param {LiveEvent} event */
