@@ -30,7 +30,7 @@ _PROBE_HINT: Final = (
 LATE_FROM_NS: Final = 120 * SECOND_NS
 """The delay from which a message says when its event happened. A shorter one may be the wait for a shared request."""
 
-WITHDRAWN: Final = "The alarm was deleted or set anew"
+WITHDRAWN: Final = "The alarm was deleted or changed"
 
 Event = command_pb2.AlarmEvent
 Rule = command_pb2.AlarmRule
