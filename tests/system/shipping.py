@@ -159,7 +159,10 @@ def check_bundle(pi: Machine, unit: Unit) -> None:
         parts = {Path(entry.name).name: archive.extractfile(entry).read().decode() for entry in archive}
     assert "house/pump" in json.loads(parts["sensors.json"])
     assert "panel.example.org" in parts["configuration.toml"]
-    assert not [name for name, text in parts.items() if text.startswith("not available") or not text]
+    assert not [text for text in parts.values() if text.startswith("not available")], parts
+    empty = {name for name, text in parts.items() if not text}
+    # A healthy cluster has no problem to list.
+    assert empty <= {"problems.txt"}, empty
     assert (unit.partition(pi.name) / "cluster.secret").read_text()[5:40] not in "".join(parts.values())
     print(f"the service has made a bundle of {len(parts)} files", flush=True)
 
