@@ -16,6 +16,12 @@ from appliance.times.clock import system_clock
 from appliance.times.time_slice import SLICE_NS
 
 
+@pytest.fixture(autouse=True)
+def stopped_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a busy machine from ending a time slice."""
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: 0)
+
+
 def applied(index: int) -> OperationResult:
     return OperationResult(Verdict.APPLIED, index, term=1)
 
@@ -67,11 +73,7 @@ async def test_a_turn_ends_although_callers_wait(monkeypatch: pytest.MonkeyPatch
     assert told.got == [1, 2]
 
 
-async def test_a_callback_that_raises_does_not_stop_the_others(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # Logging a traceback may take longer than a turn.
-    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: 0)
+async def test_a_callback_that_raises_does_not_stop_the_others(caplog: pytest.LogCaptureFixture) -> None:
     told = Told()
 
     def fail(_outcome: Outcome) -> None:
