@@ -63,8 +63,8 @@ def run(node: Node, minutes: float, only: list[str]) -> list[str]:
         if unknown := set(only) - users.steps.keys():
             return [f"there is no step {min(unknown)}, but {', '.join(users.steps)}"]
         if not only:
-            print("filling the tables of past writers and connections", flush=True)
-            users.fill_tables()
+            print("filling the table of past writers", flush=True)
+            users.fill_producers()
         ask(node, signal.SIGUSR2)
         running = [Repeated(name, *step) for name, step in users.steps.items() if name in only or not only]
         for step in running:

@@ -1,6 +1,7 @@
 """`python -m tests.system.soak.node ARGS` runs this tree, and logs what holds its memory at SIGUSR1 and SIGUSR2.
 
-It applies its policies every half minute, so that a short retention bounds the data.
+It applies its policies every half minute, so that a short retention bounds the data. Its caches are small, because
+they would otherwise fill for hours, and that would hide a leak.
 """
 
 from __future__ import annotations
@@ -14,13 +15,27 @@ import signal
 import sys
 from collections import Counter
 from functools import partial
+from importlib import import_module
 from typing import Final
+from unittest.mock import patch
 
-from appliance.host.memory import freeze_heap, give_back
+from appliance.host import memory
+from appliance.host.memory import bound_memory, freeze_heap, give_back
 from appliance.host.resources import memory_bytes
 from appliance.replication import options
+from appliance.util.bounded_cache import BoundedCache
 
 MARK: Final = "memory figures: "
+
+CACHE_BYTES_MAX: Final = 128 << 10
+BOUNDS: Final = {
+    "appliance.consensus.events.EVENTS_KEPT": 256,
+    "appliance.host.journald.RECENT_LINES": 20,
+    "appliance.node.status.arrivals.ENTRIES_MAX": 50,
+    "appliance.replication.writes.pauses.REMEMBERED_MAX": 128,
+    "appliance.replication.writes.senders.REMEMBERED_MAX": 128,
+    "appliance.rpc.server.ADMISSIONS_MAX": 32,
+}
 
 
 class Mallinfo2(ctypes.Structure):
@@ -65,7 +80,24 @@ def log_frozen_garbage(*_: object) -> None:
     freeze_heap()
 
 
+def bound_memory_and_caches() -> None:
+    """Also lower the bounds of what the load fills, so that each is reached within two minutes.
+
+    These modules load gRPC, which must wait until the command has set its environment.
+    """
+    bound_memory()
+    for name, bound in BOUNDS.items():
+        module, _, constant = name.rpartition(".")
+        # Unlike setattr, this fails if the name has changed.
+        patch.object(import_module(module), constant, bound).start()
+    initialise = BoundedCache.__init__
+    BoundedCache.__init__ = lambda cache, bytes_max: initialise(cache, min(bytes_max, CACHE_BYTES_MAX))
+    assembly = import_module("appliance.daemon.assembly")
+    assembly.ConsensusOptions = partial(assembly.ConsensusOptions, hot_bytes_max=4 * CACHE_BYTES_MAX)
+
+
 if __name__ == "__main__":
+    memory.bound_memory = bound_memory_and_caches
     signal.signal(signal.SIGUSR1, log_sizes)
     signal.signal(signal.SIGUSR2, log_frozen_garbage)
     options.NodeOptions = partial(options.NodeOptions, retention_interval_ns=30_000_000_000)

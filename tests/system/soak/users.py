@@ -17,7 +17,6 @@ import httpx
 import pytest
 
 from appliance.limits import PRODUCERS_MAX
-from appliance.rpc.server import ADMISSIONS_MAX
 from appliance.util.addresses import read_address
 from raftberry.v1.reading_pb2 import Readings, WriteRequest
 from raftberry.v1.reading_pb2_grpc import ReadingServiceStub
@@ -29,6 +28,7 @@ from tests.public_ca import PublicCa
 
 ROOM_COUNT: Final = 20
 KEEP: Final = "2m"
+WRITES_IN_FLIGHT: Final = 50
 
 
 class Users:
@@ -42,6 +42,7 @@ class Users:
         node.settings["RAFTBERRY_WEB__CERTIFICATE_FILE"] = str(files / "fullchain.pem")
         node.settings["RAFTBERRY_WEB__KEY_FILE"] = str(files / "privkey.pem")
         node.settings["RAFTBERRY_STORAGE__CHECKPOINT_BYTES"] = "1MiB"
+        node.settings["RAFTBERRY_WATCH__KEEP_BYTES"] = "1MiB"
         node.serve()
         # The first invite makes the cluster's CA, and opens the node to its clients.
         node.invite()
@@ -79,21 +80,20 @@ class Users:
             "mistakes": (self._make_mistakes, 2),
         }
 
-    def fill_tables(self) -> None:
-        """Bring the node's records of past writers and connections to their bounds, which the steps do in hours."""
+    def fill_producers(self) -> None:
+        """Bring the table of past writers to its bound, which the steps do in hours. It is replicated state."""
         readings = [Readings(sensor="gate", metric="passed", time_unix_nano=[0], value=[1])]
         login = [("authorization", f"Bearer {self._token}")]
-        with self._client.watch("gate"):
-            for _ in range(ADMISSIONS_MAX):
-                with self._node.remote() as channel:
-                    write = ReadingServiceStub(channel).Write
-                    readings[0].time_unix_nano[0] = time.time_ns()
-                    requests = [
-                        WriteRequest(readings=readings, producer_id=f"python-{token_hex(8)}", sequence=1)
-                        for _ in range(PRODUCERS_MAX // ADMISSIONS_MAX + 1)
-                    ]
-                    for call in [write.future(request, READY_TIMEOUT_S, login) for request in requests]:
-                        call.result()
+        with self._node.remote() as channel:
+            write = ReadingServiceStub(channel).Write
+            for _ in range(PRODUCERS_MAX // WRITES_IN_FLIGHT):
+                readings[0].time_unix_nano[0] = time.time_ns()
+                requests = [
+                    WriteRequest(readings=readings, producer_id=f"python-{token_hex(8)}", sequence=1)
+                    for _ in range(WRITES_IN_FLIGHT)
+                ]
+                for call in [write.future(request, READY_TIMEOUT_S, login) for request in requests]:
+                    call.result()
 
     def _new_client(self) -> Client:
         return Client(self._node.client_address, self._token, spool=None, timeout_s=READY_TIMEOUT_S)
