@@ -23,7 +23,7 @@ from appliance.storage.directory import DataDirectory, discarded_folders
 from appliance.storage.identity import stored_identity
 from raftberry.v1.cluster_pb2 import GetStatusResponse
 from tests.cli.conftest import Raftberry
-from tests.node.recovery import test_backup_file
+from tests.node.recovery import backups
 from tests.node.recovery.backups import a_backup, an_alarmed_state
 from tests.node.recovery.founders import LAST, make_founder
 
@@ -58,7 +58,7 @@ def test_a_restored_node_is_as_open_as_the_old_cluster_was_but_not_in_a_script(
 ) -> None:
     monkeypatch.setattr(backup, "is_at_terminal", lambda: is_terminal)
     host = host if is_terminal else ""
-    monkeypatch.setattr(test_backup_file, "OLD", replace(test_backup_file.OLD, peer_address=old_address))
+    monkeypatch.setattr(backups, "OLD", replace(backups.OLD, peer_address=old_address))
     for variable, value in setting.items():
         monkeypatch.setenv(variable, value)
     file, data = tmp_path / "home.backup", tmp_path / "data"
