@@ -69,6 +69,7 @@ def test_ci_runs_each_test_once_and_the_first_command_needs_no_other_program(tmp
         "tests/limits/test_limit.py": "",
         "tests/system/test_checker.py": "",
         "tests/web/test_in_browser.py": "",
+        "tests/docs/test_site.py": "",
         "tests/process/test_faults.py": "process",
         "tests/process/test_smoke.py": "process",
     }
