@@ -7,6 +7,7 @@ they would otherwise fill for hours, and that would hide a leak.
 from __future__ import annotations
 
 import ctypes
+import functools
 import gc
 import json
 import os
@@ -14,7 +15,7 @@ import runpy
 import signal
 import sys
 from collections import Counter
-from functools import partial
+from functools import lru_cache, partial
 from importlib import import_module
 from typing import Final
 from unittest.mock import patch
@@ -28,6 +29,7 @@ from appliance.util.bounded_cache import BoundedCache
 MARK: Final = "memory figures: "
 
 CACHE_BYTES_MAX: Final = 128 << 10
+LRU_ENTRIES_MAX: Final = 128
 BOUNDS: Final = {
     "appliance.consensus.events.EVENTS_KEPT": 256,
     "appliance.host.journald.RECENT_LINES": 20,
@@ -96,7 +98,12 @@ def bound_memory_and_caches() -> None:
     assembly.ConsensusOptions = partial(assembly.ConsensusOptions, hot_bytes_max=4 * CACHE_BYTES_MAX)
 
 
+def small_lru_cache(maxsize=128, typed=False):
+    return lru_cache(min(maxsize, LRU_ENTRIES_MAX) if isinstance(maxsize, int) else maxsize, typed)
+
+
 if __name__ == "__main__":
+    functools.lru_cache = small_lru_cache
     memory.bound_memory = bound_memory_and_caches
     signal.signal(signal.SIGUSR1, log_sizes)
     signal.signal(signal.SIGUSR2, log_frozen_garbage)
