@@ -21,6 +21,7 @@ DECLARATIONS = (
     "node_modules/uplot/dist/uPlot.esm.js",
     "proto/raftberry/v1/*.proto",
     "appliance/web/views/*.py",
+    "appliance/web/views/chart/*.py",
     "appliance/node/status/observing.py",
     # The attributes of events.
     "appliance/consensus/*.py",
