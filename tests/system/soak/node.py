@@ -23,7 +23,6 @@ from unittest.mock import patch
 from appliance.host import memory
 from appliance.host.memory import bound_memory, freeze_heap, give_back
 from appliance.host.resources import memory_bytes
-from appliance.replication import options
 from appliance.util.bounded_cache import BoundedCache
 
 MARK: Final = "memory figures: "
@@ -82,8 +81,8 @@ def log_frozen_garbage(*_: object) -> None:
     freeze_heap()
 
 
-def bound_memory_and_caches() -> None:
-    """Also lower the bounds of what the load fills, so that each is reached within two minutes.
+def bound_memory_and_tables() -> None:
+    """Also lower the bounds of what the load fills, and shorten the interval of the policies.
 
     These modules load gRPC, which must wait until the command has set its environment.
     """
@@ -92,10 +91,9 @@ def bound_memory_and_caches() -> None:
         module, _, constant = name.rpartition(".")
         # Unlike setattr, this fails if the name has changed.
         patch.object(import_module(module), constant, bound).start()
-    initialise = BoundedCache.__init__
-    BoundedCache.__init__ = lambda cache, bytes_max: initialise(cache, min(bytes_max, CACHE_BYTES_MAX))
     assembly = import_module("appliance.daemon.assembly")
     assembly.ConsensusOptions = partial(assembly.ConsensusOptions, hot_bytes_max=4 * CACHE_BYTES_MAX)
+    assembly.NodeOptions = partial(assembly.NodeOptions, retention_interval_ns=30_000_000_000)
 
 
 def small_lru_cache(maxsize=128, typed=False):
@@ -103,9 +101,11 @@ def small_lru_cache(maxsize=128, typed=False):
 
 
 if __name__ == "__main__":
+    # Modules make some caches when they are imported.
     functools.lru_cache = small_lru_cache
-    memory.bound_memory = bound_memory_and_caches
+    initialise = BoundedCache.__init__
+    BoundedCache.__init__ = lambda cache, bytes_max: initialise(cache, min(bytes_max, CACHE_BYTES_MAX))
+    memory.bound_memory = bound_memory_and_tables
     signal.signal(signal.SIGUSR1, log_sizes)
     signal.signal(signal.SIGUSR2, log_frozen_garbage)
-    options.NodeOptions = partial(options.NodeOptions, retention_interval_ns=30_000_000_000)
     runpy.run_module("appliance", run_name="__main__")
