@@ -29,8 +29,8 @@ from tests.process.support.nodes import wait_for
 FIELDS: Final = ("temperature", "humidity", "co2", "power", "voltage")
 FLOOR_ROOMS: Final = 20
 
-ROLL_UP_S: Final = 900
-"""A node applies its policies ten minutes after its start."""
+ROLL_UP_S: Final = 1_500
+"""A node applies its policies every ten minutes, and may drop readings only in the round after their roll-up."""
 
 IDLE_SHARE_MAX: Final = 0.02
 """Of a core. Above it, roll-ups or compactions still run, whose CPU would count as that of a request."""
