@@ -34,7 +34,7 @@ WRITER_BYTES_MAX: Final = 64
 
 _DEVICE: Final = "id:"
 DEVICE_MARK: Final = with_suffix("", _DEVICE)
-"""What stands between a sensor and the identifier of a device, in the name of the device's twin."""
+"""The text between a sensor and the identifier of a device, in the name of the device's twin."""
 
 DEVICE_BYTES_MAX: Final = WRITER_BYTES_MAX - len(_DEVICE)
 

@@ -67,7 +67,7 @@ disconnects all clients."""
 
 
 class DiskUse(Struct, frozen=True):
-    """What consensus, writes and the background jobs share about store, log and space."""
+    """The parts for store, log and space that consensus, writes and the background jobs share."""
 
     store_writer: StoreWriter
     backpressure: Backpressure

@@ -157,7 +157,7 @@ def guessed_item(position: Leaf, members: Members, now_ns: int, *, wants_label: 
 
 
 class _Guess:
-    """What the keys of an item say about it, where the owner has declared none."""
+    """The guesses about an item that its keys give, where the owner has declared none."""
 
     def __init__(self, position: Leaf, members: Members, now_ns: int) -> None:
         self._position = position

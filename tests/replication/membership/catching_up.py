@@ -1,4 +1,4 @@
-"""What the status says about a member that catches up, and a change of leader meanwhile."""
+"""Helpers for the tests of a member that catches up."""
 
 from __future__ import annotations
 
