@@ -122,7 +122,7 @@ def restore(
     if content_of(path) and set_aside is None:
         raise DataDirectoryRefused(
             f"{path} is not empty: nothing was changed; name another directory with --data, or give --replace to "
-            "move a node's data there to a folder. Other files stay"
+            "move the node's data into a folder there. Other files stay"
         )
     owner = owner_of(path)
     building = path / BUILDING
