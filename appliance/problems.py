@@ -245,9 +245,9 @@ PROBLEMS: Final[Mapping[str, ProblemKind]] = {
     "source_session_yielded": _private(WARNING, Notify(NODE, "it no longer reports a second reader of the broker")),
     "source_is_own_broker": _private(WARNING),
     # The messages of both
-    "messages_set_aside": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT messages that were discarded")),
+    "messages_set_aside": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT messages that were not stored")),
     "series_dropped": _private(CRITICAL, Notify(NODE, "it no longer reports MQTT values without a series")),
-    "series_protected": _private(CRITICAL, Notify(NODE, "it no longer reports discarded messages of limited users")),
+    "series_protected": _private(CRITICAL, Notify(NODE, "it no longer reports refused writes of limited users")),
     "sensors_mixed": _private(CRITICAL, Notify(NODE, "it no longer reports several devices in one sensor")),
     "probes_moved": _private(CRITICAL, Notify(NODE, "it no longer reports a probe in the series of another")),
     "sender_time_off": _private(WARNING),

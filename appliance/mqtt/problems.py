@@ -86,7 +86,7 @@ class SetAsideTopics:
     def describe(self) -> str:
         """Return the status text about topics whose messages were set aside, or "" if there are none."""
         parts = [f"{count} from {topic} ({reason})" for topic, (count, reason) in self._topics.newest_first()]
-        return f"mqtt: messages were discarded: {', '.join(parts)}" if parts else ""
+        return f"mqtt: messages were not stored: {', '.join(parts)}" if parts else ""
 
 
 class DroppedSeries:
@@ -168,8 +168,8 @@ class ProtectedSeries:
         if not parts:
             return ""
         return (
-            f"mqtt: messages of limited users were discarded: {first_few(parts)}. To allow one, give its user a filter "
-            "that matches the series' name, beside its others, with “raftberry mqtt user set”"
+            f"mqtt: messages of limited users were not stored: {first_few(parts)}. To allow one, give its user a "
+            "filter that matches the series' name, beside its others, with “raftberry mqtt user set”"
         )
 
 

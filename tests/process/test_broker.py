@@ -110,7 +110,7 @@ def test_a_bare_text_is_stored_unlike_one_in_json_and_all_is_delivered(serving: 
         device.publish(*message)
     assert [device.receive() for _ in messages] == messages
     assert latest_of(serving, "text/*") == {"text/named/mode": "heat", "text/other/mode": "heat"}
-    assert "were discarded" not in serving.problems()
+    assert "mqtt: messages were not stored" not in serving.problems()
 
 
 def test_topics_narrow_the_readings_without_ending_a_connection(serving: Node, device: Device) -> None:

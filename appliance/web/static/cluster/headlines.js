@@ -119,7 +119,7 @@ const HEADLINES = {
   source_is_own_broker: "The cluster is set to read its own broker.",
   messages_set_aside: "Some MQTT messages were not stored.",
   series_dropped: "Some MQTT values were not stored, because no series was left.",
-  series_protected: "Messages of limited MQTT users were discarded.",
+  series_protected: "Messages of limited MQTT users were not stored.",
   sensors_mixed: "Several devices write to one sensor.",
   probes_moved: "A probe writes to the series of another one.",
   sender_time_off: "The time of an MQTT sender is off by hours.",
