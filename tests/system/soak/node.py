@@ -14,13 +14,14 @@ import os
 import runpy
 import signal
 import sys
-from collections import Counter
+from collections import Counter, deque
 from functools import lru_cache, partial
 from importlib import import_module
 from typing import Final
 from unittest.mock import patch
 
 from appliance.host import memory
+from appliance.host.journald import recent_log
 from appliance.host.memory import bound_memory, freeze_heap, give_back
 from appliance.host.resources import memory_bytes
 from appliance.util.bounded_cache import BoundedCache
@@ -29,9 +30,9 @@ MARK: Final = "memory figures: "
 
 CACHE_BYTES_MAX: Final = 128 << 10
 LRU_ENTRIES_MAX: Final = 128
+RECENT_LINES: Final = 20
 BOUNDS: Final = {
     "appliance.consensus.events.EVENTS_KEPT": 256,
-    "appliance.host.journald.RECENT_LINES": 20,
     "appliance.node.status.arrivals.ENTRIES_MAX": 50,
     "appliance.replication.writes.pauses.REMEMBERED_MAX": 128,
     "appliance.replication.writes.senders.REMEMBERED_MAX": 128,
@@ -91,6 +92,8 @@ def bound_memory_and_tables() -> None:
         module, _, constant = name.rpartition(".")
         # Unlike setattr, this fails if the name has changed.
         patch.object(import_module(module), constant, bound).start()
+    # This buffer has taken its bound at the import.
+    patch.object(recent_log, "_lines", deque(maxlen=RECENT_LINES)).start()
     assembly = import_module("appliance.daemon.assembly")
     assembly.ConsensusOptions = partial(assembly.ConsensusOptions, hot_bytes_max=4 * CACHE_BYTES_MAX)
     assembly.NodeOptions = partial(assembly.NodeOptions, retention_interval_ns=30_000_000_000)
