@@ -228,7 +228,9 @@ class Run(Struct, frozen=True):
             for number, (place, version) in in_turns([*enumerate(versions)], self.scale.rounds):
                 waits.measure_first_write(self.figures, version, self.folder / f"new-{number}-{place}" / "n1")
             waits.fill(versions, [influxdb, victoria], self.scale.floor_count)
-            for number, system in in_turns([*versions, influxdb, victoria], self.scale.rounds):
+            # The requests are short and vary widely, so each floor and field gets a round.
+            rounds = len(waits.FIELDS) * self.scale.floor_count
+            for number, system in in_turns([*versions, influxdb, victoria], rounds):
                 waits.measure_reads(self.figures, system, number, self.scale.floor_count)
 
     def fail(self, fault: str) -> None:

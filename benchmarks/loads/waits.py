@@ -102,8 +102,8 @@ def _ask(system: System, path: str) -> tuple[float, bytes]:
 
 
 def measure_reads(figures: Figures, system: System, number: int, floor_count: int) -> None:
-    """Measure one round. Each of the first rounds has series that no earlier one has read."""
-    field, floor = FIELDS[number % len(FIELDS)], number // len(FIELDS) % floor_count
+    """Measure one round. Each has series that no earlier one has read."""
+    field, floor = FIELDS[number % len(FIELDS)], number // len(FIELDS)
     panel = Panel(
         "Grafana: 20 series over 30 days",
         f"SELECT mean({field}) FROM climate WHERE floor = 'f{floor}' AND {{span}} GROUP BY time(1h), room",
