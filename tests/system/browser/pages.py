@@ -12,15 +12,19 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from playwright.sync_api import (
     Locator,
+    Page,
+    Route,
     expect,
     sync_playwright,
 )
 
+from tests.process.support.nodes import wait_for
 from tests.system.browser import (
     alarms,
     chart,
@@ -55,6 +59,13 @@ HOUSE_TOURS: Final[dict[str, Callable[[Tour], None]]] = {
 """The tours that each get one node of their own, with the house of house.py."""
 
 MEMORY: Final = "pi-1 Memory used"
+GROW_WITH_CURVE: Final = """() => {
+  const sheet = new CSSStyleSheet();
+  sheet.replaceSync(".first:has([href*=road-6005]):has(.curve path[d]) { padding-bottom: 40px; }");
+  document.adoptedStyleSheets = [sheet];
+}"""
+"""A real row grows if its curve gives its value more digits, and it wraps. This makes one row do so."""
+
 DRAWN_S: Final = """() => {
   const canvas = document.querySelector("canvas");
   const { width, height, data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
@@ -92,6 +103,15 @@ POST_FORM: Final = """([action, name]) => {
 def top_of(element: Locator) -> float:
     """Return the distance of an element from the top of the window."""
     return float(element.evaluate("(element) => element.getBoundingClientRect().top"))
+
+
+def focus_far_down(page: Page) -> tuple[Locator, float]:
+    """Give the focus to a row of Home that a small window must scroll to. Return the row and its `top_of`."""
+    row = card_of(page, "road-7578").get_by_role("link")
+    page.set_viewport_size({"width": 700, "height": 400})
+    row.focus()
+    assert page.evaluate("scrollY") > 0
+    return row, top_of(row)
 
 
 def harm(pid: int, number: signal.Signals, line: Locator, text: str) -> None:
@@ -167,21 +187,31 @@ def raft(tour: Tour, look: str) -> None:
         tour.inspect(page, f"raft-{look}", full=look == "phone")
 
 
+def late_curves(tour: Tour) -> None:
+    """Check that the focused row stays in its place when the curves arrive, and a row above it grows."""
+    with tour.page("about:blank") as page:
+        requests: list[Route] = []
+        page.route("**/api/v1/curves?*", partial(readings.hold, requests))
+        page.goto(f"{tour.dev.web(3)}/#/home")
+        wait_for("the request for curves", partial(readings.is_held, page, requests))
+        page.evaluate(GROW_WITH_CURVE)
+        held, top = focus_far_down(page)
+        page.unroute_all()
+        expect(card_of(page, "road-6005").locator(".first .curve path[d]")).to_be_attached()
+        assert abs(top_of(held) - top) <= 1, f"the row moved from {top} to {top_of(held)}"
+
+
 def alarm(tour: Tour) -> None:
     """Let an alarm begin, be muted and end while a row has the keyboard focus."""
     with tour.page(f"{tour.dev.web(3)}/#/home") as page:
-        held = card_of(page, "road-7578").get_by_role("link")
-        page.set_viewport_size({"width": 700, "height": 400})
-        held.focus()
-        assert page.evaluate("scrollY") > 0
-        top = top_of(held)
+        held, top = focus_far_down(page)
         said, box = page.locator(".home .sr[role=status]"), page.get_by_role("region", name="Alarms")
         said.evaluate(ANNOUNCED)
         tour.command("alarm", "set", "memory", "pi-1/memory_used_percent", "--above", "0")
         expect(said).to_have_text(f"Alarm: {MEMORY}.")
         expect(held).to_be_focused()
         expect(box).to_contain_text("above 0")
-        assert abs(top_of(held) - top) <= 1
+        assert abs(top_of(held) - top) <= 1, f"the row moved from {top} to {top_of(held)}"
         tour.inspect(page, "home-alarm", full=True)
         mute_from_another_origin(tour)
         page.get_by_role("button", name=f"Mute {MEMORY}", exact=True).press("Enter")
@@ -357,6 +387,7 @@ def all_pages(tour: Tour) -> None:
 CLUSTER_TOURS: Final[dict[str, Callable[[Tour], None]]] = {
     "pages": all_pages,
     "readings": readings.visit_all,
+    "curves": late_curves,
     "alarm": alarm,
     "election": election,
     "down": node_down,

@@ -1,6 +1,6 @@
 // The curves of the rows in view: asked for when a row is seen, a few at a time, and again every five minutes
 // or for a new version of the series.
-// The document gets the event "constant" when a series turns out to be one.
+// The document gets the event "curves" when some have arrived, and "constant" when a series turns out to be one.
 
 import { get } from "../call.js";
 import { firstOf, keyOf } from "../series.js";
@@ -102,6 +102,7 @@ async function askFor(due) {
       kept.set(key, { curve, versions, day_ms: days.get(key) ?? 0, due_ms: now_ms + AGAIN_MS });
   }
   for (const row of rows.values()) if (keys.includes(row.key)) row.onCurve();
+  document.dispatchEvent(new Event("curves"));
   if (hasNewConstant) document.dispatchEvent(new Event("constant"));
   // After its first curves a page takes a tenth of the node's time at most.
   if (isRepeat) await new Promise((resolve) => setTimeout(resolve, (now_ms - begun_ms) * (SHARE_OF_NODE - 1)));

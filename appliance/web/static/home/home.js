@@ -7,7 +7,7 @@ import { reloadIfOutdated } from "../outdated.js";
 import { pins } from "../pins.js";
 import { firstOf, keyOf } from "../series.js";
 import { isOwner } from "../session.js";
-import { useAnswer, useListener } from "../ui/hooks.js";
+import { useAnswer, useListener, useRedraw } from "../ui/hooks.js";
 import { Button, classes, ErrorLine, LazyPage, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { AlarmBox } from "./alarm-box.js";
@@ -134,6 +134,8 @@ export default function HomePage({ parameters }) {
  * not.
  */
 function useSteadyCards() {
+  // A curve may give a value more digits, so that its row wraps. The row alone would render without this hook.
+  useListener(document, "curves", useRedraw());
   const topOf = (/** @type {Element} */ element) => element.getBoundingClientRect().top;
   const cards =
     scrollY > 0
