@@ -28,6 +28,9 @@ SAMPLE_COUNT: Final = 60
 GARBAGE_COUNT_MAX: Final = 100
 """Of objects in cycles that the collector has frozen. They show a leak long before the curve does."""
 
+SMALL_THREAD_CACHES: Final = {"GLIBC_TUNABLES": "glibc.malloc.tcache_count=1"}
+"""malloc keeps up to 240 kB of freed blocks for each thread. They count as used, and take hours to gather."""
+
 
 def ask(node: Node, number: signal.Signals) -> dict[str, int]:
     """Return the figures that the node logs at a signal."""
@@ -99,6 +102,7 @@ def main() -> int:
     folder.mkdir(parents=True)
     program = Program(command=(sys.executable, "-m", f"{__package__}.node"), may_fork=False)
     with Node("n1", folder / "n1", secured=True, program=program) as node:
+        node.settings |= SMALL_THREAD_CACHES
         failures = run(node, options.minutes, options.only)
     print("\n".join(f"FAILED: {failure}" for failure in failures) or "passed")
     return 1 if failures else 0

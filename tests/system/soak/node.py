@@ -33,6 +33,7 @@ LRU_ENTRIES_MAX: Final = 128
 RECENT_LINES: Final = 20
 BOUNDS: Final = {
     "appliance.consensus.events.EVENTS_KEPT": 256,
+    "appliance.limits.ALARM_EVENTS_MAX": 10,
     "appliance.node.status.arrivals.ENTRIES_MAX": 50,
     "appliance.replication.writes.pauses.REMEMBERED_MAX": 128,
     "appliance.replication.writes.senders.REMEMBERED_MAX": 128,
