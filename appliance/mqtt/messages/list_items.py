@@ -9,7 +9,7 @@ the size of the payload.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -115,10 +115,11 @@ class ListItems:
         yield from tell_all_apart(items)
         yield from tell_all_apart(labelled)
         places = []
-        last_labelled: list[Leaf] = []
+        last_labelled: Sequence[Leaf] = ()
         for item in items:
             self.name_keys.update(item.name_keys)
-            places.append(self._placed(item, base or parent, is_alone=len(items) == 1))
+            # A tuple takes less memory than a list, and each of up to ITEMS_MAX items has one.
+            places.append(tuple(self._placed(item, base or parent, is_alone=len(items) == 1)))
             last_labelled = places[-1] if item.labelled else last_labelled
             yield None
         has_grown = not self._has_series(last_labelled)
@@ -199,7 +200,9 @@ class ListItems:
         named = _at_name(item, base)
         return [position] if not self._keys and self._keeps_position(item, named) else named
 
-    def _placed_by_label(self, item: Item, base: Leaf, place: list[Leaf], *, has_grown: bool) -> list[Leaf]:
+    def _placed_by_label(
+        self, item: Item, base: Leaf, place: Sequence[Leaf], *, has_grown: bool
+    ) -> Sequence[Leaf]:
         """Return the leaves of an item that has a label.
 
         place: its leaves without the label. has_grown: whether the last such place in the list has no series yet.
@@ -267,7 +270,7 @@ class ListItems:
         self.position_names.append(Value(series, WantedText(item.name), None))
         return True
 
-    def _has_series(self, leaves: list[Leaf]) -> bool:
+    def _has_series(self, leaves: Sequence[Leaf]) -> bool:
         return any(self._exists(series) or self._is_discovered(series) for series in _first_series(leaves))
 
 
@@ -278,17 +281,17 @@ def _whole(item: Item, base: Leaf) -> Leaf:
     )
 
 
-def _assigned(leaves: list[Leaf], path: str) -> list[Leaf]:
+def _assigned(leaves: Sequence[Leaf], path: str) -> list[Leaf]:
     return [replace(leaf, assignment=Assignment(leaf.assignment.device, path)) for leaf in leaves]
 
 
-def _in_twin(leaves: list[Leaf], label: str) -> list[Leaf]:
+def _in_twin(leaves: Sequence[Leaf], label: str) -> list[Leaf]:
     """Move leaves to the twin for a label. Its name has their device too, so they need no further twin."""
     twin = device_twin(leaves[0].sensor, ",".join(filter(None, (leaves[0].assignment.device, label))))
     return [replace(leaf, sensor=twin, assignment=Assignment()) for leaf in leaves]
 
 
-def _first_series(roots: list[Leaf]) -> Iterator[Series]:
+def _first_series(roots: Sequence[Leaf]) -> Iterator[Series]:
     return (leaf.series for root in roots for leaf in first_leaves(root))
 
 
