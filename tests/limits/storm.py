@@ -1,7 +1,7 @@
 """Three nodes take a write every 10 ms while the inputs of this package arrive by every way at once.
 
-Nothing may be lost, no election may happen, and no node may allocate more than 300 MiB, although the store reaches
-its limit on series. It needs a machine that is otherwise idle, because an election is a matter of time.
+Nothing may be lost, no election may happen, and no node may allocate more than MEMORY_MIB_MAX, although the store
+reaches its limit on series. It needs a machine that is otherwise idle, because an election is a matter of time.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 
 import grpc
 
+from appliance.host.memory_bound import MAX_PERCENT
 from raftberry.v1 import reading_pb2_grpc
 from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
 from tests.limits.case import Case, Target
@@ -30,7 +31,13 @@ from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.client import readings_of, write_request
 from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node
 
-MEMORY_MIB_MAX: Final = 300
+MEMORY_MIB_MAX: Final = 512 * MAX_PERCENT // 100
+"""A node is ended at this size on a machine with 512 MiB, which is half of what the manual recommends for a plant.
+
+At the limit on series, the leader holds about 200 MiB. The queries' 64 MiB, a body of 25 MB and a checkpoint of up to
+70 MiB come on top. Chance decides which of them coincide, so the bound must have room for all.
+"""
+
 INTERVAL_S: Final = 0.01
 NO_ANSWER: Final = "no answer"
 
