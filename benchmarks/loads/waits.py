@@ -102,7 +102,7 @@ def _ask(system: System, path: str) -> tuple[float, bytes]:
 
 
 def measure_reads(figures: Figures, system: System, number: int, floor_count: int) -> None:
-    """Measure one round. Each has series that no earlier one has read."""
+    """Measure one round. Its panel has series that no earlier panel has read."""
     field, floor = FIELDS[number % len(FIELDS)], number // len(FIELDS)
     panel = Panel(
         "Grafana: 20 series over 30 days",
