@@ -52,14 +52,17 @@ def install(root: Path, sdk: str, grpcio: str, *, is_faulty: bool) -> None:
         shutil.copy(package, root / "tmp")
         run_in(root, "apt-get", "install", "-y", f"/tmp/{Path(package).name}")
 
-    run_in(root, "dpkg", "--purge", "python3-raftberry", "python3-grpcio-raftberry")
-    assert not (root / "usr/lib/python3-grpcio-raftberry").exists()
     add(sdk)
     assert ("sudo apt install" in python(START)) == is_faulty
     add(grpcio)
     assert python(START) == ""
     assert ("first import" in python(f"import grpc; {START}")) == is_faulty
     assert python("import grpc; print(grpc.__file__)").startswith("/usr/lib/python3/dist-packages/")
+
+
+def purge(root: Path) -> None:
+    run_in(root, "dpkg", "--purge", "python3-raftberry", "python3-grpcio-raftberry")
+    assert not (root / "usr/lib/python3-grpcio-raftberry").exists()
 
 
 def fork_through_outages(root: Path, node: Node) -> int:
@@ -104,6 +107,7 @@ def main(release: str, folder: str, sdk: str, grpcio: str) -> None:
     with tempfile.TemporaryDirectory() as data, Cluster(Path(data), size=1, secured=True) as cluster:
         cluster.form()
         count = fork_through_outages(Path(folder), cluster.leader())
+    purge(Path(folder))
     print(f"{release}: {count} readings are stored, after {3 * count} forks and {OUTAGES} outages")
 
 
