@@ -35,6 +35,8 @@ SECOND_UNIT: Final = "raftberry-address@*"
 TAKEOVER_S_MAX: Final = 5.0
 OVERLAP_S_MAX: Final = 2.0
 WILL_DELAY_S: Final = 60.0
+BRIDGE_FAILBACK_S: Final = 5.0
+"""By default, a bridge of Mosquitto returns to its first address after this time."""
 SECOND_UNIT_BYTES_MAX: Final = 10_000_000
 RETAINED: Final = {
     "kept/binary": bytes(range(256)).hex(),
@@ -102,11 +104,7 @@ def moved(house: MovingHouse) -> None:
     ((title, settings),) = bridge.programs.items()
     old.write(title.removesuffix(" on old"), settings.replace("PASSWORD", password))
     type_all(*bridge.commands[1:])
-    wait_until(
-        "the bridge has copied",
-        lambda: first.rows("mqtt", "broker")["retained_messages"] > len(RETAINED),
-        WAIT_S,
-    )
+    await_copy(house)
     stop, *others = address.commands
     type_all(stop)
     old.sh("sh", "-c", f"ip -4 addr flush dev host0 && ip addr add {NETWORK}.60/24 dev host0")
@@ -145,6 +143,24 @@ def start_mosquitto(house: MovingHouse) -> None:
     old.sh("systemctl", "restart", "mosquitto")
     publish = enter("devices", sys.executable, "-c", PUBLISH_RETAINED, house.address, *LOGIN)
     run(*publish, typed=json.dumps(RETAINED))
+
+
+def await_copy(house: MovingHouse) -> None:
+    """Wait for the bridge's copy. A bridge that connects again starts over, and may never reach the end."""
+
+    def copied() -> int:
+        return house.machines["pi-1"].rows("mqtt", "broker")["retained_messages"]
+
+    def attempts() -> int:
+        log = house.machines["old"].root / "var/log/mosquitto/mosquitto.log"
+        return log.read_text().count("Connecting bridge")
+
+    wait_until("the bridge has connected", copied, WAIT_S)
+    before = attempts()
+    assert before
+    time.sleep(2 * BRIDGE_FAILBACK_S)
+    assert attempts() == before, "the bridge stays with the node that serves"
+    wait_until("the bridge has copied", lambda: copied() > len(RETAINED), WAIT_S)
 
 
 def start_devices(house: MovingHouse) -> None:
