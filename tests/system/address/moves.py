@@ -36,7 +36,7 @@ TAKEOVER_S_MAX: Final = 5.0
 OVERLAP_S_MAX: Final = 2.0
 WILL_DELAY_S: Final = 60.0
 BRIDGE_FAILBACK_S: Final = 5.0
-"""By default, a bridge of Mosquitto returns to its first address after this time."""
+"""The time after which a bridge of Mosquitto returns to its first address, by default."""
 SECOND_UNIT_BYTES_MAX: Final = 10_000_000
 RETAINED: Final = {
     "kept/binary": bytes(range(256)).hex(),
